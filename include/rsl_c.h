@@ -33,10 +33,10 @@
 // The layout of structs, whatever packing a program has chosen (/Zp).
 #pragma pack(push, 8)
 
-// Bytes of a member id, with its NUL.
+// The size of the buffer for a member id, in bytes, including the terminating NUL.
 #define RSL_MEMBER_ID_SIZE 64
 
-// Bytes of a host name, with its NUL.
+// The size of the buffer for a host name, in bytes, including the terminating NUL.
 #define RSL_HOST_NAME_SIZE 256
 
 // The maximum size of a member set's cookie, in bytes.
@@ -48,7 +48,7 @@
 // Keep the data in a sub-directory of working_dir named like the member id.
 #define RSL_CFG_MEMBER_ID_IN_WORKING_DIR 2
 
-// Has no effect: reads are not overlapped.
+// This flag has no effect, because the library does not use overlapped (asynchronous) disk reads.
 #define RSL_CFG_CANCEL_DISK_IO 4
 
 // Use the flag of rsl_machine_set_accept_messages instead of the callback accept_message.
@@ -57,24 +57,25 @@
 // Prevents other members from bootstrapping this replica with a Bootstrap message.
 #define RSL_CFG_NO_REMOTE_BOOTSTRAP 16
 
-// After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
-// aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI 1.1.
+// After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead of requiring a restart of the
+// process. It aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI
+// 1.1.
 #define RSL_CFG_RELOAD_IN_PLACE 32
 
 // Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
 #define RSL_CFG_ACCEPT_ALL_MESSAGES 64
 
-// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because the
-// legacy library fails on the zeroes that a killed process leaves. After a power failure, the machine must be started with this
-// flag again. Since ABI 1.2.
+// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because a killed process
+// leaves zeroes in its log. A legacy replica that takes over that log sends them to members that are catching up, which then fail. After a
+// power failure, the machine must be started with this flag again. Since ABI 1.2.
 #define RSL_CFG_ZEROED_LOG 128
 
 // Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only after it has heard from all
 // other members and has caught up with them. Since ABI 1.7.
 #define RSL_CFG_REPAIR_DAMAGE 256
 
-// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
-// back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
+// Lets the primary have several log entries in flight, as soon as all members support protocol version 7. This cannot be undone: legacy
+// members and earlier releases can then neither participate nor read the log. Since ABI 1.7.
 #define RSL_CFG_PIPELINING 512
 
 // Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. This is for processes
@@ -85,10 +86,10 @@
 // Log Debug entries too.
 #define RSL_INIT_DEBUG_LOG 1
 
-// The machine has to be started again, or was unloaded: exit code 0.
+// The process is about to exit with code 0, because the machine needs a restart or was unloaded.
 #define RSL_EXIT_REASON_SHUTDOWN 1
 
-// A failed assertion or a panic: exit code 1. Cannot be suppressed.
+// The process is about to exit with code 1, because of a failed assertion or a panic. The exit policy cannot prevent that.
 #define RSL_EXIT_REASON_FATAL 2
 
 // The library resolves host names itself; resolve_node is not called.
@@ -124,19 +125,20 @@ typedef struct rsl_reader rsl_reader;
 // A checkpoint to be written. Used by one thread at a time.
 typedef struct rsl_writer rsl_writer;
 
-// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative values say
-// that the call itself was wrong or failed; `rsl_last_error` describes a negative result. The codes are never renumbered.
+// The result of most functions. The values 0..6 are those of the legacy `RSLResponseCode`. Values from 100 up are response codes that this
+// library adds. A negative value means that the call itself was invalid or has failed, and `rsl_last_error` gives the reason. The codes
+// are never renumbered.
 typedef int32_t rsl_status;
 
 // The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills them in.
 typedef struct rsl_config {
   // sizeof(rsl_config).
   uint32_t struct_size;
-  // RSL_CFG_*.
+  // A combination of `RSL_CFG_*` flags.
   uint32_t flags;
   // After accepting another member's ballot, the machine starts no election for this long. Seconds, 1..3600.
   int64_t new_leader_grace_period_sec;
-  // Longest pause between the decrees of an idle primary. Seconds, 1..3600.
+  // The heartbeat interval: the longest time that an idle primary lets pass between two log entries. Seconds, 1..3600.
   int64_t heart_beat_interval_sec;
   // A secondary starts an election after this long without a message from the primary. Seconds, 1..3600.
   int64_t election_delay_sec;
@@ -150,9 +152,9 @@ typedef struct rsl_config {
   int64_t vote_retry_interval_sec;
   // The primary steps down if no majority accepts a vote within this time. Seconds, 1..3600.
   int64_t vote_max_outstanding_interval_sec;
-  // How often a primary looks for a checkpoint to copy. Seconds, 1..3600.
+  // How often the primary asks the other members whether they have a checkpoint that it can copy. Seconds, 1..3600.
   int64_t cp_query_retry_interval_sec;
-  // Time between checkpoints; 0 = by log size only. Seconds.
+  // The time between checkpoints, in seconds. With 0, only the size of the log makes a checkpoint due.
   int64_t max_checkpoint_interval_sec;
   // Interval for resending Join messages to a new configuration. Seconds, 1..3600.
   int64_t join_messages_interval_sec;
@@ -168,15 +170,15 @@ typedef struct rsl_config {
   uint32_t max_votes_in_log;
   // Broadcasts skip a peer when this many packets are waiting for it. 1..2^31-1.
   uint32_t max_outstanding_per_replica;
-  // Checkpoint files that are kept. 1..2^31-1.
+  // The number of checkpoint files to keep. 1..2^31-1.
   uint32_t max_checkpoints;
-  // A larger checkpoint raises an alert; 0 = off. GiB.
+  // A checkpoint larger than this many GiB raises an alert. 0 disables the alert.
   uint32_t max_checkpoint_size_gb;
   // An alert is raised if the free disk space cannot hold this many checkpoints; 0 = off.
   uint32_t min_checkpoint_space_file_count;
-  // Log files that are kept. 1..2^31-1.
+  // The number of log files to keep. 1..2^31-1.
   uint32_t max_logs;
-  // Randomization of the log length. Percent, 0..100.
+  // How much `max_log_len_mb` is varied at random. Percent, 0..100.
   uint32_t log_len_randomize;
   // Randomization of the election delay. Percent, 0..100.
   uint32_t election_randomize;
@@ -186,14 +188,14 @@ typedef struct rsl_config {
   uint32_t in_memory_execution_queue_size_mb;
   // Threads for fast reads; 0 = one per logical processor. 0..100.
   uint32_t num_reader_threads;
-  // Largest packet; the same on every member. MiB, 1..2^31-1.
+  // The maximum packet size, which must be the same on every member. MiB, 1..2^31-1.
   uint32_t max_message_size_mb;
-  // A larger packet raises an alert; 0 = off. MiB.
+  // A packet larger than this many MiB raises an alert. 0 disables the alert.
   uint32_t max_message_alert_size_mb;
   // The working directory; its parent has to exist.
   const char *working_dir;
-  // How many MiB of requests may wait; reads have the same limit. 0 means 1024, or a quarter of ulimit -v if that is less. Not a legacy
-  // parameter.
+  // The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a quarter of `ulimit -v` if that
+  // is less. Not a legacy parameter.
   uint32_t request_queue_limit_mb;
   // Padding; always 0.
   uint32_t pad0;
@@ -202,8 +204,8 @@ typedef struct rsl_config {
   uint32_t checkpoint_rate_mb;
   // Padding; always 0.
   uint32_t pad1;
-  // A primary steps down when no majority has answered anything for this long, or its log has hung for as long; 0 = the
-  // election delay. At most vote_max_outstanding_interval_sec. Seconds. Not a legacy parameter. Since ABI 1.3.
+  // A primary steps down if it has not heard from a majority for this many seconds, or if a write to its log hangs for that long. 0
+  // means the election delay. The limit is at most `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
   uint32_t majority_timeout_sec;
   // Padding; always 0.
   uint32_t pad2;
@@ -221,13 +223,13 @@ typedef void (RSL_CALL *rsl_notify_fn)(void *ctx,
                                        const char *title,
                                        const char *message_or_null);
 
-// One log entry. Valid during the call only.
+// One entry of the diagnostic log. It is valid only during the log callback.
 typedef struct rsl_log_record {
   // sizeof(rsl_log_record).
   uint32_t struct_size;
   // 0 Debug, 1 Info, 2 Status, 3 Warning, 4 Error, 5 Assert, 6 Alert.
   int32_t level;
-  // 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4 NetlibCorruptPacket.
+  // The area of the library that logged the entry: 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4 NetlibCorruptPacket.
   int32_t log_id;
   // Line in the source file.
   int32_t line;
@@ -241,18 +243,18 @@ typedef struct rsl_log_record {
   const char *text;
 } rsl_log_record;
 
-// Gets every log entry, on the thread that logs it. Must not call the library.
+// A callback that receives every entry of the diagnostic log, on the thread that logs the entry. It must not call the library.
 typedef void (RSL_CALL *rsl_log_fn)(void *ctx, const struct rsl_log_record *record);
 
 // Logging and notifications of the process.
 typedef struct rsl_init_params {
   // sizeof(rsl_init_params).
   uint32_t struct_size;
-  // RSL_INIT_*.
+  // A combination of `RSL_INIT_*` flags.
   uint32_t flags;
   // Where log files go; NULL = none are written.
   const char *log_path;
-  // NULL = nobody is notified.
+  // The callback that receives notifications, or NULL for none.
   rsl_notify_fn notify;
   // Passed back to the application with every notification.
   void *notify_ctx;
@@ -277,13 +279,13 @@ typedef struct rsl_exit_policy {
   int32_t (RSL_CALL *on_exit)(void *ctx, struct rsl_machine *machine, int32_t reason, int32_t exit_code);
 } rsl_exit_policy;
 
-// A member: 336 bytes, the layout of the legacy RSLNode. Never grows.
+// The id and the address of a member. The struct has the 336-byte layout of the legacy `RSLNode`, and will never gain fields.
 typedef struct rsl_node {
-  // NUL-terminated, at most 63 bytes.
+  // The id of the member, as a NUL-terminated string of at most 63 bytes.
   char member_id[RSL_MEMBER_ID_SIZE];
-  // NUL-terminated; looked up when `ip` is 0.
+  // The NUL-terminated host name. It is resolved if `ip` is 0.
   char host_name[RSL_HOST_NAME_SIZE];
-  // IPv4 address in network byte order; 0 = by host name.
+  // The IPv4 address in network byte order, or 0 to resolve `host_name` instead.
   uint32_t ip;
   // Packet port, host byte order.
   uint16_t rsl_port;
@@ -297,21 +299,24 @@ typedef struct rsl_node {
   uint32_t priority;
 } rsl_node;
 
-// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's ctx
-// as its first argument, must return normally, and may call the machine's request and query functions.
+// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's
+// `ctx` as its first argument, must return normally, and may call the machine's request and query functions.
 //
-// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
-// and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
-// the library or by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated
-// requests, the notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread
-// executes and saves, and others run fast reads. Callbacks with exclusive access run one at a time, and never during a callback
-// with shared access. Callbacks with shared access may overlap each other. All other callbacks may overlap anything on another
-// thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute may also run on the thread of the
-// protocol, which the library always makes itself.
+// The thread that calls `rsl_machine_initialize` runs `load_state`, and executes the requests that are already in the log. The thread that
+// unloads the machine runs the resulting aborts and `shut_down`.
+//
+// Each machine has its own threads for the other callbacks, created by the library or by `rsl_spawn`. The machine's main thread runs
+// `can_become_primary`, `accept_message`, `notify_status`, the aborts of replicated requests, the notifications of a bootstrap, and the
+// first `resolve_node` for each member of a configuration. A second thread executes requests and saves checkpoints. Further threads run
+// fast reads. If `apply_on_loop` is set, then `before_execute`, `execute_replicated` and `after_execute` may also run on the consensus
+// thread, which the library always creates itself.
+//
+// Callbacks with exclusive access run one at a time, and never during a callback with shared access. Callbacks with shared access may
+// overlap each other. All other callbacks may overlap any callback on another thread.
 typedef struct rsl_callbacks {
   // sizeof(rsl_callbacks).
   uint32_t struct_size;
-  // RSL_CB_*.
+  // A combination of `RSL_CB_*` flags.
   uint32_t flags;
   // Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not
   // usable; the next older one is then tried. The reader belongs to the library. Mandatory.
@@ -326,17 +331,17 @@ typedef struct rsl_callbacks {
   void (RSL_CALL *after_execute)(void *ctx);
   // Executes a fast read. Runs with shared access if fast reads are serialized; otherwise it may run at any time. Mandatory.
   void (RSL_CALL *execute_fast_read)(void *ctx, const void *request, size_t len, void *cookie);
-  // Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
-  // has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
+  // Called when a request is aborted, and receives the request's cookie. A replicated request may still be executed, but without its
+  // cookie. The callback has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
   void (RSL_CALL *abort_request)(void *ctx, rsl_status why, void *cookie);
   // Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to decline, which suspends
   // checkpoints until rsl_machine_allow_save_state. If a write fails, for example because the receiver has disconnected, still return 1,
   // so that only this save fails. Mandatory.
   int32_t (RSL_CALL *try_save_state)(void *ctx, struct rsl_writer *writer);
-  // Runs with shared access. A checkpoint of the state after seq is durable in file.
+  // Runs with shared access. Reports that the checkpoint of decree `seq` is now durable. `file` is its path.
   void (RSL_CALL *state_saved)(void *ctx, uint64_t seq, const char *file);
-  // Runs with shared access. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no
-  // source.
+  // Runs with shared access. A checkpoint was copied from another replica. `file_or_null` is NULL if the application requested a copy,
+  // but no replica could supply one.
   void (RSL_CALL *state_copied)(void *ctx, uint64_t seq, const char *file_or_null, void *cookie);
   // Runs with exclusive access. The machine has become primary (1), or is not primary any more (0). Mandatory.
   void (RSL_CALL *notify_status)(void *ctx, int32_t is_primary);
@@ -345,38 +350,38 @@ typedef struct rsl_callbacks {
   // Runs with exclusive access. The configuration has changed. If this machine requested the change, cookie is the cookie of
   // that request. Mandatory.
   void (RSL_CALL *notify_configuration_changed)(void *ctx, void *cookie);
-  // Runs with exclusive access. Returns the cookie of an aborted configuration change that this machine requested.
-  // notify_configuration_changed will not get that cookie. Mandatory.
+  // Runs with exclusive access. Called when a configuration change that this machine requested is aborted, and receives the cookie of
+  // that request. notify_configuration_changed will not get that cookie. Mandatory.
   void (RSL_CALL *abort_change_configuration)(void *ctx, rsl_status why, void *cookie);
   // Returns whether this machine may start an election. A NULL callback means yes.
   int32_t (RSL_CALL *can_become_primary)(void *ctx, struct rsl_cookie_sink *sink);
-  // Returns whether a vote or Prepare of this member should be answered. data is the sender's primary cookie, or NULL if there is none.
-  // A NULL callback means yes.
+  // Returns whether a vote or Prepare from the member `from` should be answered. `data` is the sender's primary cookie, or NULL if there
+  // is none. A NULL callback means yes.
   int32_t (RSL_CALL *accept_message)(void *ctx, const struct rsl_node *from, const void *data, uint32_t len);
   // Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like RSL_CB_DEFAULT_RESOLVE.
   int32_t (RSL_CALL *resolve_node)(void *ctx, struct rsl_node *node);
-  // The machine has ended, or is about to: the last callback. Mandatory.
+  // Called when the machine has ended, or is about to end. No other callback follows. Mandatory.
   void (RSL_CALL *shut_down)(void *ctx, rsl_status why);
 } rsl_callbacks;
 
-// A member set as input, borrowed for the call.
+// A list of members that the caller passes to the library. The library borrows it only for the duration of the call.
 typedef struct rsl_member_view {
   // sizeof(rsl_member_view).
   uint32_t struct_size;
-  // Bytes of the cookie, at most RSL_MAX_MEMBER_SET_COOKIE.
+  // The length of the configuration cookie in bytes, at most `RSL_MAX_MEMBER_SET_COOKIE`.
   uint32_t cookie_len;
   // The members; NULL when there are none.
   const struct rsl_node *nodes;
   // The number of members.
   size_t node_count;
-  // Opaque bytes that travel with the set; NULL when there are none.
+  // The configuration cookie: opaque bytes that are stored with the list of members. NULL if there are none.
   const void *cookie;
 } rsl_member_view;
 
 // The body of a thread that the library asks the application to create.
 typedef uint32_t (RSL_CALL *rsl_thread_main)(void *arg);
 
-// Creates the threads that run callbacks; the library creates all other threads itself.
+// The application's function for creating the threads that run callbacks. The library creates all other threads itself.
 typedef struct rsl_spawn {
   // sizeof(rsl_spawn).
   uint32_t struct_size;
@@ -394,23 +399,23 @@ typedef struct rsl_spawn {
 // checkpoint is due. No request is executed during the call.
 typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
 
-// As rsl_make_durable_fn. It also fills set_id with the id that is stored with the sequence number. The RSL_SET_ID_SIZE bytes of set_id
-// are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
+// As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored together with the sequence number.
+// The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
 typedef uint64_t (RSL_CALL *rsl_make_durable_with_id_fn)(void *ctx, uint8_t *set_id);
 
 // What a primary knows of one member.
 typedef struct rsl_health {
   // sizeof(rsl_health).
   uint32_t struct_size;
-  // 1 if this entry describes the queried machine itself. That entry comes last.
+  // 1 if this struct describes the primary, which is the queried machine itself. In an array, the primary comes last.
   uint8_t is_primary;
   // 1 if the member is connected, as far as the primary knows.
   uint8_t connected;
-  // 1 = the address is not known.
+  // 1 if the member's address is not known.
   uint8_t needs_resolve;
   // Padding; always 0.
   uint8_t pad0;
-  // The member.
+  // The id of the member.
   char member_id[RSL_MEMBER_ID_SIZE];
   // The number of packets for this member that were submitted and are not yet completely sent.
   int32_t num_outstanding;
@@ -452,9 +457,9 @@ typedef struct rsl_stats {
   uint64_t log_write_us;
   // The total time from proposing each vote until a majority has accepted it.
   uint64_t voting_time_us;
-  // The longest read.
+  // The duration of the longest log read.
   uint32_t log_read_max_us;
-  // The longest write.
+  // The duration of the longest log write.
   uint32_t log_write_max_us;
   // The longest time from proposing a vote until a majority accepted it.
   uint32_t voting_time_max_us;
@@ -462,7 +467,7 @@ typedef struct rsl_stats {
   uint32_t pad1;
 } rsl_stats;
 
-// The state of a machine's consensus, for operators and tests. Not part of the legacy API.
+// The state of the consensus protocol at one machine, for operators and tests. It is not part of the legacy API.
 typedef struct rsl_engine_status {
   // sizeof(rsl_engine_status).
   uint32_t struct_size;
@@ -474,9 +479,9 @@ typedef struct rsl_engine_status {
   int32_t is_saving;
   // The number of the current voting configuration.
   uint32_t configuration;
-  // Number of the configuration in the executed state.
+  // The configuration number as of the last executed decree.
   uint32_t state_configuration;
-  // Highest defunct configuration number.
+  // The highest configuration number known to be defunct (replaced by a later configuration).
   uint32_t defunct;
   // Configuration number of the newest accepted vote.
   uint32_t accepted_configuration;
@@ -486,11 +491,11 @@ typedef struct rsl_engine_status {
   uint32_t accepted_ballot;
   // Number of the highest ballot promised.
   uint32_t promised_ballot;
-  // Owner of the accepted ballot.
+  // The member id in the ballot of the newest accepted log entry.
   char accepted_member[RSL_MEMBER_ID_SIZE];
-  // Owner of the promised ballot.
+  // The member id in the highest ballot that this machine has promised.
   char promised_member[RSL_MEMBER_ID_SIZE];
-  // The member that owns the newest accepted ballot. Empty if that member is unknown.
+  // The probable primary, taken from the member id in the newest accepted ballot. Empty if that member is unknown.
   char current_primary[RSL_MEMBER_ID_SIZE];
   // Decree of the newest checkpoint; 0 = none.
   uint64_t checkpointed_decree;
@@ -508,7 +513,7 @@ typedef struct rsl_log_file {
   uint64_t first;
   // The last decree in the file.
   uint64_t last;
-  // The total size of the file's records, in bytes.
+  // The total size of the records in the file (log entries and other logged messages), in bytes.
   uint64_t len;
 } rsl_log_file;
 
@@ -524,7 +529,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // This replica has not yet executed the decree that the fast read needs.
 #define RSL_FAST_READ_STALE 1
 
-// This replica is not the primary. For an aborted request: its outcome is unknown.
+// This replica is not the primary. If a request is aborted with this code, the outcome of the request is unknown.
 #define RSL_NOT_PRIMARY 2
 
 // The replica is draining its requests, or is shutting down.
@@ -536,25 +541,25 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // The bootstrap did not produce a primary in time, or cannot succeed.
 #define RSL_BOOTSTRAP_FAILED 5
 
-// An argument that the library understands but cannot use: an empty or oversized request, an unusable member set.
+// An argument is well-formed but unusable, such as an empty or oversized request, or an invalid member set.
 #define RSL_INVALID_PARAMETER 6
 
 // The request queue has reached its size limit; try again later.
 #define RSL_QUEUE_FULL 100
 
-// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
+// A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be executed. Since ABI 1.10.
 #define RSL_NOT_FORWARDED 101
 
 // An argument is NULL, out of range or malformed.
 #define RSL_E_ARGUMENT (-1)
 
-// The machine is not initialised, was unloaded, or is running already.
+// The machine is in the wrong state for this call: it is not initialised, was unloaded, or is already running.
 #define RSL_E_STATE (-2)
 
-// The call would wait for the callback that makes it.
+// The call was made from a callback, and would deadlock by waiting for that callback.
 #define RSL_E_REENTRANT (-3)
 
-// The buffer is too small; the needed count was written.
+// The buffer is too small. The call has stored the required number of elements in its count argument.
 #define RSL_E_BUFFER_TOO_SMALL (-4)
 
 // A struct_size is invalid, or the caller uses a field that this library does not know.
@@ -633,26 +638,26 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 extern "C" {
 #endif // __cplusplus
 
-// Sets the primary cookie, which travels with the Prepare and the votes of this machine; the last call wins. Only inside
-// can_become_primary. The bytes are copied.
+// Sets the primary cookie, which this machine sends with its Prepare message and its log entries. Call this only inside
+// `can_become_primary`. A later call replaces the cookie. The bytes are copied.
 rsl_status RSL_CALL rsl_cookie_sink_set(struct rsl_cookie_sink *sink,
                                         const void *data,
                                         uint32_t len);
 
-// The version of this interface: major << 16 | minor. A caller refuses to run when the major differs from the one it was
-// compiled with, or the minor is lower.
+// Returns the ABI version of the library, as `major << 16 | minor`. A caller should compare it with the version that the caller was
+// compiled for, and refuse to run if the library's major version differs or its minor version is lower.
 uint32_t RSL_CALL rsl_abi_version(void);
 
-// Sizes of the structs, for tests of callers: 0 rsl_node, 1 rsl_member_view, 2 rsl_config, 3 rsl_health, 4 rsl_stats,
-// 5 rsl_callbacks, 6 rsl_spawn, 7 rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10 rsl_engine_status,
-// 11 rsl_log_file; otherwise 0.
+// Returns the size of a struct, so that callers can test their own definitions. `which` selects the struct: 0 rsl_node, 1 rsl_member_view,
+// 2 rsl_config, 3 rsl_health, 4 rsl_stats, 5 rsl_callbacks, 6 rsl_spawn, 7 rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10
+// rsl_engine_status, 11 rsl_log_file. For any other value, the result is 0.
 uint64_t RSL_CALL rsl_struct_size(int32_t which);
 
-// Fills in the legacy defaults; working_dir becomes NULL. struct_size is set by the caller.
+// Fills `config` with the legacy defaults, and sets `working_dir` to NULL. The caller must set `struct_size` first.
 rsl_status RSL_CALL rsl_config_defaults(struct rsl_config *config);
 
-// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it; log entries go to
-// standard error then. The strings in params are copied; the functions stay in use.
+// Installs logging and notifications. A later call replaces the settings. The call is optional: without it, the diagnostic log goes to
+// standard error. The library copies the strings in `params`, and keeps the function pointers.
 //
 // Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
 rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
@@ -662,7 +667,7 @@ rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 // thread. The setting applies to the whole process, and may be changed at any time. Since ABI 1.12.
 void RSL_CALL rsl_notify_warnings(int32_t yes);
 
-// Stops logging, and discards all entries until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
+// Turns the diagnostic log off until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
 // When called from a log, notify or exit-policy callback, it only logs an error.
 void RSL_CALL rsl_shutdown(void);
 
@@ -679,8 +684,10 @@ void RSL_CALL rsl_enable_listen_on_all_ips(void);
 // Microseconds since the system has started, on a monotonic clock.
 uint64_t RSL_CALL rsl_tick_count_us(void);
 
-// The 64-bit checksum of messages, log records and checkpoints; 0 if data is NULL and len is not 0.
-uint64_t RSL_CALL rsl_checksum(const void *data, size_t len);
+// Computes the 64-bit checksum of `data`, with the algorithm that protects messages, log entries and checkpoints. Returns 0 if data is
+// NULL and len is not 0.
+uint64_t RSL_CALL rsl_checksum(const void *data,
+                               size_t len);
 
 // Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a message too, since ABI
 // 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length without the NUL.
@@ -702,7 +709,7 @@ rsl_status RSL_CALL rsl_resolve_node(struct rsl_node *node);
 
 // Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
 // thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the first of these certificates that is available locally with its
-// private key. NULL, NULL turns TLS off, unless subjects are set.
+// private key. Passing NULL for both thumbprints turns TLS off, unless accepted certificate subjects are configured.
 //
 // RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay in force; if there are none,
 // every connection is refused and no machine starts until a call succeeds.
@@ -711,8 +718,8 @@ rsl_status RSL_CALL rsl_tls_set_thumbprints(const char *a_or_null,
                                             int32_t validate_chain,
                                             int32_t check_revocation);
 
-// Accepts peers by the subject and the issuer of their certificate. Each parents argument lists the thumbprints of the allowed issuers,
-// separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
+// Accepts peers by the subject and the issuer of their certificate. For each subject, a `parents` argument lists the thumbprints of the
+// allowed issuers, separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
 // rsl_tls_set_thumbprints are accepted too. The result codes are the same as for rsl_tls_set_thumbprints.
 rsl_status RSL_CALL rsl_tls_set_subjects(const char *subject_a_or_null,
                                          const char *parents_a_or_null,
@@ -721,7 +728,7 @@ rsl_status RSL_CALL rsl_tls_set_subjects(const char *subject_a_or_null,
                                          int32_t consider_whitelist);
 
 // Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment variable RSL_TLS_CERTS, or else
-// /etc/rsl/certs. RSL_E_TLS when TLS is on and the source has no suitable certificate.
+// /etc/rsl/certs. Returns `RSL_E_TLS` if TLS is on and the source has no suitable certificate.
 rsl_status RSL_CALL rsl_tls_set_certificate_source(const char *source);
 
 // Enables stricter checks of peers, which are off by default. With member_names, a member's certificate must contain the alternative name
@@ -733,14 +740,14 @@ void RSL_CALL rsl_tls_set_checks(int32_t member_names,
 // Returns 1 if connections are protected by TLS.
 int32_t RSL_CALL rsl_tls_is_enabled(void);
 
-// Creates a machine that does nothing yet. The table is copied; ctx is given to every callback. Release it with
-// rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
+// Creates a machine, without starting it. The `callbacks` struct is copied, and `ctx` is passed to every callback. Release the machine
+// with rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
 rsl_status RSL_CALL rsl_machine_create(const struct rsl_callbacks *callbacks,
                                        void *ctx,
                                        struct rsl_machine **out);
 
-// Starts the machine: restores its state from the working directory, listens, and joins the set. Blocks for the whole
-// restore, whose callbacks run on this thread, and for minutes while a port is taken.
+// Starts the machine: restores its state from the working directory, listens, and joins the set. The call blocks during the whole restore,
+// and runs the restore's callbacks on this thread. It may also block for minutes if a port is in use.
 //
 // If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members is NULL, the machine waits to
 // be bootstrapped, which needs version 4 or later. self is this node; version is 1..6. spawn creates the threads that run callbacks; NULL
@@ -759,10 +766,10 @@ rsl_status RSL_CALL rsl_machine_initialize(struct rsl_machine *machine,
                                            const struct rsl_spawn *spawn_or_null,
                                            int32_t independent_heartbeat);
 
-// Executes the history in a directory, as far as its logs show it to be committed, up to decree max_seq: without ports, threads or
-// writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
-// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With max_seq 0 nothing
-// is done.
+// Executes the decrees that a directory's logs show to be committed, up to decree `max_seq`. The replay opens no port, starts no thread
+// and writes nothing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
+// rsl_machine_current_sequence and rsl_machine_get_configuration report afterwards where the replay ended. The machine is not running
+// after a replay. With max_seq 0 nothing is done.
 //
 // Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow a
 // replay.
@@ -770,8 +777,8 @@ rsl_status RSL_CALL rsl_machine_replay(struct rsl_machine *machine,
                                        const char *directory,
                                        uint64_t max_seq);
 
-// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree checkpoint_seq, whatever
-// decree the state has actually reached.
+// Replays the log as `rsl_machine_replay` does, and then saves the state in the directory `checkpoint_dir`. The checkpoint is labelled
+// with the decree `checkpoint_seq`, regardless of which decree the state has actually reached.
 //
 // Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when the checkpoint cannot be
 // written.
@@ -797,11 +804,12 @@ rsl_status RSL_CALL rsl_machine_bootstrap(struct rsl_machine *machine,
 // no effect if the machine is already paused.
 rsl_status RSL_CALL rsl_machine_pause(struct rsl_machine *machine);
 
-// Ends a pause; without effect when there is none.
+// Resumes a paused machine. It has no effect if the machine is not paused.
 rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
 
-// Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
-// of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
+// Changes a setting by name, for example "election_delay" to "3 s". docs/SETTINGS.md lists the names. The value applies to every later
+// `rsl_machine_initialize` of this machine, and overrides the value in `rsl_config`. An environment variable such as `RSL_ELECTION_DELAY`
+// overrides both.
 //
 // Errors: RSL_E_CONFIG when no setting has the name, or the value does not suit it.
 rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
@@ -826,11 +834,12 @@ rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 // switches back to a state in memory. All members of a set must use the same mode. The application stores a decree's requests and
 // rsl_machine_current_sequence in one transaction, and commits it in after_execute. The callbacks change as follows:
 //
-// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
-//   when the state is ahead of the log.
+// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails when the state
+//   is ahead of the log.
 // - try_save_state is called only for a member that needs the whole state, and for a backup.
-// - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
-//   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
+// - load_state with a reader replaces the state. It may also be called while the machine runs, on the thread that executes requests.
+//   Unless the whole load is one transaction, first store `UINT64_MAX` ("half loaded") as the sequence number. In either case, store the
+//   result of `rsl_reader_sequence` last.
 //
 // The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 //
@@ -839,22 +848,24 @@ rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
                                                   rsl_make_durable_fn make_durable,
                                                   void *ctx);
 
-// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a sequence
-// number, in the same transaction. A start then fails when the state belongs to another set. If both functions are called, the later call
-// wins.
+// Like `rsl_machine_set_state_on_disk`, but the application also stores the id of the set, from `rsl_machine_get_set_id`. It must write
+// that id in every transaction that stores a sequence number. A start then fails when the state belongs to another set. If both functions
+// are called, the later call wins.
 //
 // Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk_with_id(struct rsl_machine *machine,
                                                           rsl_make_durable_with_id_fn make_durable,
                                                           void *ctx);
 
-// Ends the machine: chosen decrees finish, waiting requests are aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads end and
-// ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn, the process ends with
-// code 0 unless the exit policy says otherwise. The call waits for all these steps. Inside a callback of this machine, or of a machine
-// that this machine is unloading, it only begins them. It does nothing if the machine is not running. The machine may be initialised
+// Stops the machine. Committed decrees are executed, waiting requests are aborted with `RSL_SHUTTING_DOWN`, `shut_down` is called, all
+// threads end, and the ports close. The aborts and `shut_down` run on this thread. If the machine was initialised without `rsl_spawn`, the
+// process then exits with code 0, unless the exit policy prevents that.
+//
+// The call normally waits for all these steps. It returns without waiting if it is made from a callback of this machine, or from a
+// callback of a machine that this machine is unloading. It does nothing if the machine is not running. The machine may be initialised
 // again.
 //
-// Errors: RSL_E_CALLBACK after rsl_cancel_call.
+// Errors: `RSL_E_CALLBACK` after `rsl_cancel_call`.
 rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
 
 // Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After rsl_cancel_call the
@@ -865,14 +876,15 @@ void RSL_CALL rsl_unload_all(void);
 // process continues, and the machine may be initialised again. If the machine is starting, the start fails instead. Never waits.
 //
 // Call it inside the callback that fails, and return from that callback as usual. The decree gets no further execute_replicated and no
-// after_execute; its other cookies, unless NULL, come back in abort_request. After a restart, the decree is executed again.
+// after_execute; the non-NULL cookies of its remaining requests come back in `abort_request`. After a restart, the decree is executed
+// again.
 //
 // Errors: RSL_E_STATE. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_fail(struct rsl_machine *machine,
                                      const char *reason_or_null);
 
-// Releases a machine. If the machine is running, it is stopped first, with all its callbacks, without ending the process. Inside a
-// callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
+// Releases a machine. If the machine is running, it is stopped first. The usual shutdown callbacks run, but the process does not end.
+// Inside a callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
 void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
 
 // Releases a machine without starting any further callback, not even shut_down. Use it when ctx is about to become invalid, as in a
@@ -895,15 +907,16 @@ void *RSL_CALL rsl_take_cancel_reason(void);
 rsl_status RSL_CALL rsl_machine_set_exit_policy(struct rsl_machine *machine,
                                                 const struct rsl_exit_policy *policy_or_null);
 
-// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init. A NULL function restores the function
-// of rsl_init. On return, *notify holds the previous function.
+// Sets `*notify` as the callback for notifications that this thread raises. The callback receives the `notify_ctx` that was passed to
+// `rsl_init`. If `*notify` is NULL, the thread uses the callback from `rsl_init` again. On return, *notify holds the previous function.
 rsl_status RSL_CALL rsl_swap_thread_notify(rsl_notify_fn *notify);
 
-// Removes the notify function of rsl_init if it equals notify; logging continues. Waits up to 2 s for notifications in progress.
+// Unregisters `notify`, if it is the notification callback that was passed to `rsl_init`. Logging continues. The call waits up to 2 s for
+// notifications in progress.
 void RSL_CALL rsl_remove_notify(rsl_notify_fn notify);
 
-// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, which may have any value, comes back
-// in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
+// Submits a request. This function never blocks, runs no callback, and copies the bytes. The cookie may have any value. After `RSL_OK`,
+// the cookie comes back in exactly one call of `execute_replicated` or `abort_request`. After any other result, no callback receives it.
 //
 // Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
 // RSL_E_TOO_LARGE.
@@ -913,10 +926,11 @@ rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
                                           void *cookie,
                                           uint32_t flags);
 
-// Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
-// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on
-// this machine, in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL is
-// never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its cookie.
+// Submits a request on any machine of the set. The request is forwarded to the primary, which must also support ABI 1.10. During
+// elections, the request waits for up to `timeout_ms`. It is executed once at most. Never blocks, never calls back. The bytes are copied.
+// After RSL_OK the cookie comes back on this machine, in exactly one execute_replicated or abort_request. A request that is aborted with
+// RSL_NOT_FORWARDED or RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its
+// cookie.
 //
 // Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied,
 // RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
@@ -939,9 +953,9 @@ rsl_status RSL_CALL rsl_machine_fast_read(struct rsl_machine *machine,
                                           void *cookie,
                                           uint32_t timeout_ms);
 
-// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks
-// a majority, but writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
-// exactly one execute_fast_read or, after timeout_ms, abort_request.
+// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks a
+// majority, but writes nothing to the log. This function runs no callback, and copies the bytes. After `RSL_OK`, the cookie comes back
+// exactly once: in `execute_fast_read`, or in `abort_request` if `timeout_ms` expires.
 //
 // Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
@@ -952,7 +966,8 @@ rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
 
 // Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
 // them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
-// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the cookie of the set.
+// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the configuration cookie in
+// `members`.
 //
 // Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine,
@@ -966,21 +981,24 @@ rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine
 rsl_status RSL_CALL rsl_machine_copy_state(struct rsl_machine *machine,
                                            void *cookie);
 
-// Asks the machine to start one election. If a checkpoint or the execution prevents that, the machine keeps trying for up to an election
-// delay.
+// Asks the machine to start one election. If a checkpoint or the execution of committed decrees prevents that, the machine keeps trying
+// for up to an election delay.
 rsl_status RSL_CALL rsl_machine_attempt_promotion(struct rsl_machine *machine);
 
-// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the exit policy says
-// otherwise. The call is ignored if the machine is not primary, the version is below 5, or no other member can take over.
+// Makes the machine step down as primary. Once a majority has accepted that, the machine shuts down and the process ends with code 0,
+// unless the exit policy says otherwise. The call is ignored if the machine is not primary, the protocol version is below 5, or no other
+// member can take over.
 rsl_status RSL_CALL rsl_machine_relinquish_primary(struct rsl_machine *machine);
 
-// Sets the election delay, which applies from the next deadline on; 0 counts as 100 ms.
-rsl_status RSL_CALL rsl_machine_change_election_delay(struct rsl_machine *machine, uint32_t seconds);
+// Sets the election delay. The new value applies the next time the election timer is set. A value of 0 means 100 ms.
+rsl_status RSL_CALL rsl_machine_change_election_delay(struct rsl_machine *machine,
+                                                      uint32_t seconds);
 
-// Suspends (0) or allows saving checkpoints. The choice does not survive a restart.
-rsl_status RSL_CALL rsl_machine_allow_save_state(struct rsl_machine *machine, int32_t yes);
+// Sets whether the machine may save checkpoints. Pass 0 to suspend saving. The setting does not survive a restart.
+rsl_status RSL_CALL rsl_machine_allow_save_state(struct rsl_machine *machine,
+                                                 int32_t yes);
 
-// Sets the payload of this machine's answers to votes, from the next answer on.
+// Sets the vote payload that this machine sends with its acknowledgements, from the next acknowledgement on.
 rsl_status RSL_CALL rsl_machine_set_vote_payload(struct rsl_machine *machine, uint64_t payload);
 
 // Sets whether the machine answers messages. This applies only with RSL_CFG_GLOBAL_ACCEPT_FLAG.
@@ -990,18 +1008,18 @@ rsl_status RSL_CALL rsl_machine_set_accept_messages(struct rsl_machine *machine,
 // It never blocks.
 uint64_t RSL_CALL rsl_machine_current_sequence(const struct rsl_machine *machine);
 
-// Writes the id of the set to set_id. It is all zeroes before initialize, in a replay, and until the members have agreed on one.
-// Every callback may call it, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
+// Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the members have agreed on one. Every
+// callback may call this function, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
 rsl_status RSL_CALL rsl_machine_get_set_id(const struct rsl_machine *machine,
                                            uint8_t *set_id);
 
 // Returns the last decree that this machine knows to be committed, or 0 before initialization. It never blocks.
 uint64_t RSL_CALL rsl_machine_highest_passed_sequence(const struct rsl_machine *machine);
 
-// Returns 1 if the machine is a stable primary or a stable secondary. Waits for nothing.
+// Returns 1 if the machine is a stable primary or a stable secondary. It never blocks.
 int32_t RSL_CALL rsl_machine_is_stable(const struct rsl_machine *machine);
 
-// Returns 1 if a chosen decree waits for execution or is being executed. Waits for nothing.
+// Returns 1 if a committed decree is waiting for execution or is being executed. It never blocks.
 int32_t RSL_CALL rsl_machine_has_pending_execution(const struct rsl_machine *machine);
 
 // Fills in the node that is probably primary, with its effective learn port. This is only a hint, taken from the newest accepted ballot.
@@ -1015,8 +1033,8 @@ rsl_status RSL_CALL rsl_machine_get_configuration(struct rsl_machine *machine,
                                                   struct rsl_member_set **out,
                                                   uint32_t *number_or_null);
 
-// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the
-// primary itself. Any other machine reports no members. The caller sets struct_size of the first element; it is the distance
+// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the primary
+// itself. Any other machine reports no members. The caller sets `struct_size` in the first element, and that size is used as the distance
 // between the elements. *count always gets the number of members.
 //
 // Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
@@ -1035,8 +1053,9 @@ rsl_status RSL_CALL rsl_machine_replica_health(struct rsl_machine *machine,
 // Fills in how much the machine's counters have grown since the previous call.
 rsl_status RSL_CALL rsl_machine_stats(struct rsl_machine *machine, struct rsl_stats *out);
 
-// The state of the machine's consensus. Not part of the legacy API.
-rsl_status RSL_CALL rsl_machine_engine_status(struct rsl_machine *machine, struct rsl_engine_status *out);
+// Fills `out` with the state of the consensus protocol at this machine. This function is not part of the legacy API.
+rsl_status RSL_CALL rsl_machine_engine_status(struct rsl_machine *machine,
+                                              struct rsl_engine_status *out);
 
 // Fills the array with the log files that are still needed for a restart or by a lagging member, oldest first. *count is always set to the
 // number of files. This function is not part of the legacy API.
@@ -1054,11 +1073,12 @@ size_t RSL_CALL rsl_member_set_count(const struct rsl_member_set *set);
 const struct rsl_node *RSL_CALL rsl_member_set_node(const struct rsl_member_set *set,
                                                     size_t index);
 
-// Returns the cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may be NULL.
+// Returns the configuration cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may
+// be NULL.
 const void *RSL_CALL rsl_member_set_cookie(const struct rsl_member_set *set,
                                            uint32_t *len_or_null);
 
-// Releases a set. NULL is allowed.
+// Frees a list of members that the library has returned. NULL is allowed.
 void RSL_CALL rsl_member_set_free(struct rsl_member_set *set);
 
 // Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to fit, and
@@ -1087,7 +1107,7 @@ void RSL_CALL rsl_reader_close(struct rsl_reader *reader);
 // end of a block or after 4 MiB, so call again for the rest. Pointers into the five most recent blocks stay valid until the reader is
 // released. In a file without blocks, pieces of about 4 MiB count as blocks.
 //
-// got may be NULL. A file without blocks then returns either all want bytes or ERROR_HANDLE_EOF.
+// If `got` is NULL, a read from a file without blocks returns either all want bytes or ERROR_HANDLE_EOF.
 //
 // Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is unchanged.
 rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
@@ -1095,8 +1115,11 @@ rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
                                            const void **data,
                                            uint64_t *got_or_null);
 
-// Copies up to want bytes of state; otherwise as rsl_reader_data_pointer.
-rsl_win32 RSL_CALL rsl_reader_read(struct rsl_reader *reader, void *into, uint64_t want, uint64_t *got_or_null);
+// Copies up to `want` bytes of the state to the buffer `into`. In all other respects, it behaves like `rsl_reader_data_pointer`.
+rsl_win32 RSL_CALL rsl_reader_read(struct rsl_reader *reader,
+                                   void *into,
+                                   uint64_t want,
+                                   uint64_t *got_or_null);
 
 // Skips count bytes, and verifies the blocks that it passes. If count reaches past the end, it stops at the end with ERROR_HANDLE_EOF.
 rsl_win32 RSL_CALL rsl_reader_skip(struct rsl_reader *reader,
@@ -1122,12 +1145,13 @@ const char *RSL_CALL rsl_reader_path(const struct rsl_reader *reader);
 // Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from the reader `like`, which must
 // come from rsl_reader_open. The file becomes a valid checkpoint only after rsl_writer_finish. Release the writer with rsl_writer_free.
 //
-// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
+// Errors: `ERROR_ACCESS_DENIED` for a reader from `load_state`, `ERROR_SHARING_VIOLATION` if `path` is the reader's own file.
 rsl_win32 RSL_CALL rsl_writer_create_like(struct rsl_reader *like,
                                           const char *path,
                                           struct rsl_writer **out);
 
-// Appends state, in pieces of any size. After an error the checkpoint fails. ERROR_INVALID_HANDLE after close.
+// Appends any number of bytes of the application's state to the checkpoint. After an error, the whole checkpoint fails. Returns
+// `ERROR_INVALID_HANDLE` if the writer is closed.
 rsl_win32 RSL_CALL rsl_writer_write(struct rsl_writer *writer,
                                     const void *data,
                                     uint64_t len);
@@ -1140,13 +1164,13 @@ rsl_win32 RSL_CALL rsl_writer_close(struct rsl_writer *writer);
 // state.
 rsl_win32 RSL_CALL rsl_writer_abandon(struct rsl_writer *writer);
 
-// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. path must be the same as in that
-// call. After an error the file is gone.
+// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must be the path that the writer was
+// created with. After an error, the file is removed.
 rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer,
                                      const char *path);
 
-// Releases a writer of rsl_writer_create_like. Never pass a writer from try_save_state. Without rsl_writer_finish its file is deleted.
-// NULL is allowed.
+// Releases a writer that `rsl_writer_create_like` has created. The writer's file is deleted unless `rsl_writer_finish` was called. Never
+// pass a writer from `try_save_state`. NULL is allowed.
 void RSL_CALL rsl_writer_free(struct rsl_writer *writer);
 
 // Writes the checkpoint `<dir>/<last_seq>.codex`. last_seq is the last executed decree, and must be above 0. configuration_number is the
@@ -1188,8 +1212,9 @@ rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir,
 // sub-directory of working_dir that is named like the member id. The replica may be running. It catches up from the members that answer,
 // and then votes.
 //
-// Vouching is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
-// members must not return with their directories. So call it on an operator's command, never at every start.
+// Vouching is safe if the member has never voted. If it has voted, any acknowledged request that only unreachable members still have is
+// lost. Those members must then not rejoin with their old files. So call this function only on an operator's command, never at every
+// start.
 //
 // Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
 rsl_status RSL_CALL rsl_vouch(const char *dir);

@@ -32,49 +32,52 @@
 // No leader accepted the command before the timeout, or this member has no state yet.
 #define RSL_OUTCOME_NOT_TAKEN 2
 
-// Too many requests wait.
+// The request was rejected because too many requests are already waiting.
 #define RSL_OUTCOME_BUSY 3
 
-// The command is too large, its idempotency key or retention is invalid, or it was skipped on an operator's order.
+// The command was rejected: it is too large, its idempotency key or the key's retention time is invalid, or an operator has ordered the
+// command to be skipped.
 #define RSL_OUTCOME_INVALID 4
 
-// Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
+// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a library release that does not
+// support idempotency keys.
 #define RSL_OUTCOME_TOO_EARLY 5
 
 // The replica has ended, or is being stopped.
 #define RSL_OUTCOME_STOPPED 6
 
-// The command may have been applied, or may still be.
+// The outcome is unknown: the command may have been applied, or may be applied later.
 #define RSL_OUTCOME_UNKNOWN 7
 
-// A later request of the same client was applied, and the answer to this one is forgotten.
+// A later request of the same client has been applied, so the answer to this request is no longer stored.
 #define RSL_OUTCOME_OUTDATED 8
 
-// The request was applied before, and its answer cannot be repeated.
+// The request has already been applied, but its answer can no longer be returned.
 #define RSL_OUTCOME_ANSWER_LOST 9
 
-// The set no longer has a record of this client. The client's next request number must exceed the field number of the outcome.
+// The set no longer has a record of this client. The client's next request number must exceed the outcome's field `number`.
 #define RSL_OUTCOME_FORGOTTEN 10
 
 // The state could not be brought up to date in time.
 #define RSL_OUTCOME_TIMED_OUT 11
 
-// The stream has fallen behind: the oldest command that the member still has is at the position in the outcome.
+// The reader of the stream has fallen behind, and the member no longer has the requested commands. The outcome holds the position of the
+// oldest command that is still available.
 #define RSL_OUTCOME_FELL_BEHIND 12
 
 // Any other failure. The text gives the reason.
 #define RSL_OUTCOME_FAILED 13
 
-// The number or the key of this request was used for another command. Since ABI 1.15.
+// The request number or idempotency key was already used for a different command. Since ABI 1.15.
 #define RSL_OUTCOME_OTHER_COMMAND 14
 
 // The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
 #define RSL_OUTCOME_KEYS_FULL 15
 
-// rsl_cancel_wait has ended the wait. Since ABI 1.17.
+// The call was cancelled with `rsl_cancel_wait`. Since ABI 1.17.
 #define RSL_OUTCOME_CANCELLED 100
 
-// Flag of a write: the fields client and number identify the request, and the command is applied once however often it is repeated.
+// Flag of a write: the fields `client` and `number` identify the request, and the command is applied once however often it is repeated.
 #define RSL_WRITE_ONCE 1
 
 // Flag of a write: only the leader accepts the write, and the write has no time limit.
@@ -84,41 +87,43 @@
 // other flags. Since ABI 1.16.
 #define RSL_WRITE_KEY 4
 
-// The library may create, load and destroy a second state to verify a checkpoint. If the application has no snapshot callback, no
-// command is applied during the verification.
+// The library may verify a checkpoint by loading it into a temporary second state, which may share data with the first. If the application
+// has no `snapshot` callback, no command is applied during the verification.
 #define RSL_STATES_MAY_SHARE 1
 
-// Like RSL_STATES_MAY_SHARE, but the states share no data, so commands are always applied while a checkpoint is verified.
+// Like `RSL_STATES_MAY_SHARE`, but the two states share no data. Verifying a checkpoint therefore never keeps commands from being applied.
 #define RSL_STATES_SEPARATE 2
 
-// Level of a log entry: details.
+// The diagnostic log level for debugging details.
 #define RSL_ENTRY_DEBUG 1
 
-// Level of a log entry: normal operation.
+// The diagnostic log level for normal operation.
 #define RSL_ENTRY_INFO 2
 
-// Level of a log entry: a warning.
+// The diagnostic log level for warnings.
 #define RSL_ENTRY_WARNING 3
 
-// Level of a log entry: an error.
+// The diagnostic log level for errors.
 #define RSL_ENTRY_ERROR 4
 
-// Level of a log entry: an error that needs an operator.
+// The diagnostic log level for errors that need an operator.
 #define RSL_ENTRY_ALERT 5
 
 // The replica is healthy and ready.
 #define RSL_HEALTH_READY 0
 
-// The replica waits for something, and a restart would not help.
+// The replica is not ready because it is waiting for something. A restart would not help.
 #define RSL_HEALTH_WAITS 1
 
 // The replica has ended or is stuck, and needs a restart.
 #define RSL_HEALTH_FAILS 2
 
-// Supplies the bytes that a callback reads. It is valid until the callback returns, for one thread at a time.
+// A stream from which a callback reads its input. The stream is valid until the callback returns, and only one thread at a time may use
+// it.
 typedef struct rsl_input rsl_input;
 
-// Takes the bytes that a callback writes. It is valid until the callback returns, for one thread at a time.
+// A stream to which a callback writes its output. The stream is valid until the callback returns, and only one thread at a time may use
+// it.
 typedef struct rsl_output rsl_output;
 
 // One member of a set.
@@ -129,11 +134,11 @@ typedef struct rsl_replica rsl_replica;
 // The functions of the set block for at most a minute per step, and must not be called from callbacks. RSL_E_FAILED means that the test
 // has failed.
 //
-// A function that stops members first waits for all other calls on the set. To avoid a deadlock, use a member's handle for any call that
-// can finish only after members have stopped.
+// A function that stops members first waits for all other calls on the set. So if a call can finish only after members have stopped,
+// making it on the set would deadlock. Make it on a member's handle instead.
 typedef struct rsl_test_set rsl_test_set;
 
-// The place of a command in the history of a set. It is written DECREE.INDEX.
+// The position of a command in the log. Its text form is `DECREE.INDEX`.
 typedef struct rsl_position {
   // The decree of the log entry that contains the command.
   uint64_t decree;
@@ -141,13 +146,13 @@ typedef struct rsl_position {
   uint32_t index;
 } rsl_position;
 
-// What all members know about a command while they apply it.
+// Information about the command that is being applied. It is the same at all members.
 typedef struct rsl_applying {
   // sizeof(rsl_applying).
   uint32_t struct_size;
-  // The version of the set.
+  // The service version that the set uses.
   uint32_t version;
-  // The place of the command in the history.
+  // The position of the command in the log.
   struct rsl_position position;
   // The time of the command's batch, as in rsl_command.
   uint64_t time_us;
@@ -168,7 +173,7 @@ typedef struct rsl_command {
 
 // A value that a state on disk keeps for the library.
 typedef struct rsl_note {
-  // The key. The note replaces an earlier note with the same key.
+  // The key under which the value is stored. The value replaces any earlier value with the same key.
   uint32_t key;
   // The value.
   const uint8_t *bytes;
@@ -176,38 +181,40 @@ typedef struct rsl_note {
   size_t len;
 } rsl_note;
 
-// An application. A state in memory needs create, destroy, apply, load, and save or snapshot. A state on disk has commit, and also
-// needs begin, rollback, sync, note and snapshot. Every other callback may be NULL.
+// The callbacks and options of an application. A state in memory needs `create`, `destroy`, `apply`, `load`, and either `save` or
+// `snapshot`. Setting `commit` declares a state on disk, which also needs `begin`, `rollback`, `sync`, `note` and `snapshot`. Every other
+// callback may be NULL.
 //
-// A callback that returns a number returns 0, or the result of rsl_callback_failed. A failure of create, use_version, advance, alarm,
-// apply, begin, commit, sync or note ends this member. Callbacks that take a const state may run concurrently with each other and with
-// reads; all others have the state to themselves.
+// A callback with an integer result returns 0 on success, and the result of `rsl_callback_failed` on failure. A failure of `create`,
+// `use_version`, `advance`, `alarm`, `apply`, `begin`, `commit`, `sync` or `note` stops this member. Callbacks that take a const state may
+// run concurrently with each other and with reads. All others have exclusive access to the state.
 typedef struct rsl_application {
   // sizeof(rsl_application).
   uint32_t struct_size;
   // The version of this build of the service. The set switches to a higher version once all members support it.
   uint32_t version;
-  // Passed to create, log and release.
+  // The context pointer that is passed to the callbacks `create`, `log` and `release`.
   void *ctx;
-  // The last callback. The library calls it once each time this struct is passed to a start function, even if the start fails.
-  // The exception is a start that returns RSL_E_ABI.
+  // Tells the application that no further callback follows. The library calls it once each time this struct is passed to a start
+  // function, even if the start fails. It is not called if the start returns `RSL_E_ABI`.
   void (RSL_CALL *release)(void *ctx);
-  // Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
+  // Receives an entry of the diagnostic log, on any thread. It must return quickly, and must not call any function of a replica. If it
+  // is NULL, entries go to standard error.
   void (RSL_CALL *log)(void *ctx, int32_t level, const char *text);
   // The lowest RSL_ENTRY level that is logged. 0 means warnings.
   int32_t log_level;
   // Creates a state. For a state in memory, the argument store is NULL, and the callback creates an empty state; it is called
   // before each load. For a state on disk, the callback opens the state in the existing directory that store names.
   int32_t (RSL_CALL *create)(void *ctx, const char *store, void **state);
-  // Frees a state, after all its snapshots. It may run on any thread.
+  // Frees a state. It is called after all snapshots of that state have been freed, and may run on any thread.
   void (RSL_CALL *destroy)(void *state);
-  // Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. An invalid
-  // command needs an answer that says so, because a failure ends every member.
+  // Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. Report an
+  // invalid command in the answer, and do not return a failure, which would stop every member.
   int32_t (RSL_CALL *apply)(void *state, const struct rsl_command *command, struct rsl_output *answer);
   // Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
   int32_t (RSL_CALL *save)(const void *state, struct rsl_output *into);
-  // Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep
-  // its rsl_note values unchanged.
+  // Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep the values
+  // that it stores for the library (see `rsl_note`).
   int32_t (RSL_CALL *load)(void *state, struct rsl_input *from);
   // Creates a snapshot of the current state, which another thread saves while further commands are applied.
   int32_t (RSL_CALL *snapshot)(const void *state, void **snapshot);
@@ -215,7 +222,7 @@ typedef struct rsl_application {
   int32_t (RSL_CALL *save_snapshot)(void *snapshot, struct rsl_output *into);
   // Frees a snapshot, on any thread.
   void (RSL_CALL *destroy_snapshot)(void *snapshot);
-  // Receives the version of the set: after a load, and before each batch of commands.
+  // Receives the service version that the set uses. It is called after a load, and before each batch of commands.
   int32_t (RSL_CALL *use_version)(void *state, uint32_t version);
   // Receives the time of the set, which applies to the commands that follow. For a state in memory, setting this callback enables
   // timekeeping.
@@ -223,23 +230,24 @@ typedef struct rsl_application {
   // Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
   // calls this after each batch.
   int32_t (RSL_CALL *alarm)(void *state, uint64_t *time_us);
-  // Sets a hash of the state, which the members compare. If the callback fails, this digest is skipped.
+  // Sets `*digest` to a hash of the state, which the members compare. If the callback fails, this digest is skipped.
   int32_t (RSL_CALL *digest)(const void *state, uint64_t *digest);
   // Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
   int32_t (RSL_CALL *begin)(void *state);
-  // Stores these rsl_note values in the transaction, and commits the transaction. The transaction need not be durable, but a
-  // crash keeps or loses it as a whole.
+  // Stores `notes`, the library's own key-value pairs, in the transaction, and commits the transaction. The commit need not be durable,
+  // but must be atomic even in a crash.
   int32_t (RSL_CALL *commit)(void *state, const struct rsl_note *notes, size_t count);
   // Rolls the transaction back, after commit or another callback in the transaction has failed.
   void (RSL_CALL *rollback)(void *state);
-  // Stores these rsl_note values, if any, and makes the whole state durable.
+  // Stores `notes`, the library's own key-value pairs, if there are any. Then makes the whole state durable.
   int32_t (RSL_CALL *sync)(void *state, const struct rsl_note *notes, size_t count);
-  // Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
+  // Looks up the value that `commit` or `sync` has stored for the library under `key`, and writes it to `into`. Writes nothing if the
+  // key is absent. A stored value is never empty.
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
   // An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0 disables that verification for a
   // state in memory. Since ABI 1.15.
   uint64_t states;
-  // Identifies the digest algorithm, if a state helper of the C++ or .NET binding computes the digest. Otherwise it is 0. Since ABI
+  // Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application. Otherwise it is 0. Since ABI
   // 1.18.
   uint32_t digest_scheme;
   // Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
@@ -260,7 +268,7 @@ typedef struct rsl_setting {
 typedef struct rsl_replica_progress {
   // sizeof(rsl_replica_progress).
   uint32_t struct_size;
-  // The version of the set, as far as this member has applied the log.
+  // The service version that the set uses, as of the last log entry that this member has applied.
   uint32_t version;
   // 1 if this member leads the set.
   int32_t is_leader;
@@ -290,7 +298,7 @@ typedef void (RSL_CALL *rsl_member_fn)(void *ctx, const struct rsl_replica_membe
 // Receives an RSL_HEALTH code and, if the replica is not ready, the reason.
 typedef void (RSL_CALL *rsl_health_fn)(void *ctx, int32_t health, const char *why);
 
-// Some bytes.
+// A byte slice, given as a pointer and a length.
 typedef struct rsl_slice {
   // Points to the first byte.
   const uint8_t *bytes;
@@ -314,7 +322,7 @@ typedef struct rsl_write {
   uint64_t number;
   // How long the write waits for a leader and for the answer. 0 means 30 s.
   uint32_t timeout_ms;
-  // The version of the set that the command needs.
+  // The service version that the set must have reached for this command.
   uint32_t required_version;
   // With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
   struct rsl_slice key;
@@ -328,23 +336,23 @@ typedef struct rsl_outcome {
   int32_t code;
   // 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
   int32_t is_not_executed;
-  // Why the call has failed. After a successful checkpoint, the path of its file.
+  // The error message if the call has failed, or the path of the checkpoint file if the call has taken a checkpoint.
   const char *text;
   // The answer to a write.
   const uint8_t *answer;
   // The length of the answer in bytes.
   size_t answer_len;
-  // The commands of a stream.
+  // The applied commands that a call has read from the command stream.
   const struct rsl_command *commands;
   // The number of commands.
   size_t command_count;
   // The position from which to continue streaming commands. It is set after a read or a stream call.
   struct rsl_position position;
-  // With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
+  // If the outcome is `RSL_OUTCOME_FORGOTTEN`, the client's next request number must be greater than this value.
   uint64_t number;
   // The id of the leader, or an empty string. It is set after a failed write or a change of the leader.
   const char *leader;
-  // Where clients reach the leader, or an empty text.
+  // The address at which clients reach the leader, or an empty string.
   const char *leader_address;
   // The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that has no encoded form
   // has NULL for its bytes. Since ABI 1.16.
@@ -368,17 +376,17 @@ typedef void (RSL_CALL *rsl_read_fn)(void *ctx, const void *state);
 typedef struct rsl_restore {
   // sizeof(rsl_restore).
   uint32_t struct_size;
-  // The file of the backup.
+  // The path of the backup file.
   const char *backup;
-  // NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. It is the same for all
-  // members.
+  // NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. The text must be the same
+  // for all members.
   const char *token;
-  // NULL, or the directory of a member of the old set. The commands that its logs hold after the backup are restored too.
+  // NULL, or a member directory of the set that the backup was taken from. Commands in that directory's logs that are newer than the
+  // backup are restored too.
   const char *logs;
-  // If the field logs is set: only commands before this position are restored. A decree of 0 means no limit.
+  // If the field `logs` is set: only commands before this position are restored. A decree of 0 means no limit.
   struct rsl_position until_position;
-  // If the field logs is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no
-  // limit.
+  // If the field `logs` is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no limit.
   uint64_t until_time_us;
 } rsl_restore;
 
@@ -402,34 +410,37 @@ int32_t RSL_CALL rsl_callback_failed(const char *why);
 // the set has applied the command before, or if the service declares versions. Call this only inside apply. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 
-// Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
+// Fills in the position and the time of the command that is being applied, and the service version that the set uses. Outside the `apply`
+// callback, it returns `RSL_E_STATE`. Since ABI 1.16.
 rsl_status RSL_CALL rsl_get_applying(struct rsl_applying *applying);
 
-// Writes all of these bytes. After RSL_E_IO the callback should return, because it counts as failed whatever it returns.
+// Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as failed regardless of its result.
 rsl_status RSL_CALL rsl_output_write(struct rsl_output *output,
                                      const void *bytes,
                                      size_t len);
 
-// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should
-// return, because it counts as failed whatever it returns.
+// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should return,
+// because the callback counts as failed regardless of its result.
 rsl_status RSL_CALL rsl_input_read(struct rsl_input *input,
                                    void *buffer,
                                    size_t cap,
                                    size_t *count);
 
-// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does
-// not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists
-// further settings.
+// Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as long as the restore takes, and
+// does not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists further
+// settings.
 //
-// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
+// Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any other failure to start gives
+// `RSL_E_FAILED`.
 rsl_status RSL_CALL rsl_replica_start(const struct rsl_application *application,
                                       const struct rsl_setting *settings,
                                       size_t count,
                                       struct rsl_replica **replica);
 
 // Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every later call gives RSL_E_STATE.
-// It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it returns at once,
-// and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set it does nothing.
+// The function returns when each call is completed, each state is destroyed and the `release` callback has returned. Inside a callback it
+// returns at once, and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set
+// it does nothing.
 rsl_status RSL_CALL rsl_replica_stop(const struct rsl_replica *replica);
 
 // Stops the replica, and frees its handle. No other thread and no callback may use the handle any more. NULL is ignored.
@@ -438,10 +449,10 @@ void RSL_CALL rsl_replica_free(struct rsl_replica *replica);
 // Fills in the replica's role and progress, without waiting.
 rsl_status RSL_CALL rsl_replica_get_progress(const struct rsl_replica *replica, struct rsl_replica_progress *progress);
 
-// Calls the callback take once for each member of the set, and then returns.
+// Calls the callback `take` once for each member of the set, and then returns.
 rsl_status RSL_CALL rsl_replica_get_members(const struct rsl_replica *replica, rsl_member_fn take, void *ctx);
 
-// Passes the health of the replica to the callback take, and then returns. The call waits a second at most.
+// Passes the health of the replica to the callback `take`, and then returns. The call waits a second at most.
 rsl_status RSL_CALL rsl_replica_get_health(const struct rsl_replica *replica, rsl_health_fn take, void *ctx);
 
 // Replicates a command, and completes with its answer when this member has applied it. Without flags, the call works at any
@@ -476,16 +487,16 @@ rsl_status RSL_CALL rsl_replica_read(const struct rsl_replica *replica,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts
-// no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The
-// first call with an age below two seconds may fail at a healthy member. Since ABI 1.19.
+// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts no other
+// member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The first call with a
+// `max_age_ms` below two seconds may fail even at a healthy member. Since ABI 1.19.
 rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
                                             uint32_t max_age_ms,
                                             rsl_read_fn read,
                                             void *ctx);
 
-// Passes this member's current state to the callback read, and then returns. The state may be of any age, or the empty state of a
-// member with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
+// Passes this member's current state to the callback `read`, and then returns. The state may be of any age, or the empty state of a member
+// with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
 rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica,
                                            rsl_read_fn read,
                                            void *ctx);
@@ -496,14 +507,14 @@ rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica,
                                       void *ctx);
 
 // Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and the reason if it cannot
-// continue. A service should then stop it and exit with an error, so that it is started again.
+// continue. After such a failure, a service should stop the replica and exit with an error, so that the process is restarted.
 rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
 
 // Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and the next position. It holds
-// no commands if none arrives within timeout_ms. A member buffers only recent commands, and none from before it loaded its state; see the
-// setting stream_memory. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
+// no commands if none arrives within timeout_ms. A member buffers only recent commands (see the setting `stream_memory`), and only those
+// that it has applied since it loaded its state. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
 rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
                                      const struct rsl_position *from,
                                      uint32_t timeout_ms,
@@ -512,7 +523,7 @@ rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
 
 // Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume. That happens if the position is
 // NULL, is no longer buffered by this member, or predates a recovery or a restore. Pass the position from each outcome to the next call,
-// at any member. The field index of that position also identifies the set's history. Since ABI 1.16.
+// at any member. The field `index` of that position also identifies the set's history. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,
@@ -520,15 +531,15 @@ rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           rsl_done_fn done,
                                           void *ctx);
 
-// Completes when the id of the leader, as this member sees it, differs from the argument known. The outcome names the new leader. An empty
-// id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
+// Completes when the id of the leader, as this member sees it, differs from the argument `known`. The outcome names the new leader. An
+// empty id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_leader_changed(const struct rsl_replica *replica,
                                                const char *known,
                                                rsl_done_fn done,
                                                void *ctx);
 
-// Completes with the progress of this member, as soon as the progress differs from the argument known, or the member has ended.
-// Since ABI 1.16.
+// Completes with the progress of this member, as soon as the progress differs from the argument `known`, or the member has ended. Since
+// ABI 1.16.
 rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *replica,
                                                  const struct rsl_replica_progress *known,
                                                  rsl_done_fn done,
@@ -536,24 +547,24 @@ rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *repli
 
 // Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with rsl_cancel_wait. The cancellable calls
 // are rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. After any other asynchronous call the
-// result is 0, because its effect cannot be undone. Since ABI 1.17.
+// result is 0, because such a call has effects that cannot be undone. Since ABI 1.17.
 uint64_t RSL_CALL rsl_last_wait(void);
 
-// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once,
-// with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. The number 0 is
-// ignored. So is the number of a completed call, even if its replica has been freed. Since ABI 1.17.
+// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once, with
+// RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. It does nothing if the number is 0
+// or the call has already completed, even if the call's replica has been freed. Since ABI 1.17.
 void RSL_CALL rsl_cancel_wait(uint64_t wait);
 
-// Changes the members of the set, and completes when the change has finished. members is a list ID@HOST:PORT,..., as in the setting
-// members. New members must have been started with the setting address, and vote only when they are up to date. Call it at any member. The
-// set continues the change by itself after a fail-over. Since 1.14.
+// Changes the members of the set, and completes when the change has finished. The argument `members` is a list `ID@HOST:PORT,...`, like
+// the setting of that name. New members must have been started with the setting `address`, and vote only when they are up to date. This
+// function may be called at any member. The set continues the change by itself after a fail-over. Since 1.14.
 rsl_status RSL_CALL rsl_replica_set_members(const struct rsl_replica *replica,
                                             const char *members,
                                             rsl_done_fn done,
                                             void *ctx);
 
-// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it then becomes a
-// voting member. A repeated call continues where the earlier call stopped.
+// Adds a member that was started with the setting `address`, and completes when that member is up to date. Unless `is_voting` is 0, the
+// member then becomes a voting member. A repeated call continues where the earlier call stopped.
 rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            const char *id,
                                            const char *address,
@@ -573,15 +584,15 @@ rsl_status RSL_CALL rsl_replica_remove_member(const struct rsl_replica *replica,
                                               rsl_done_fn done,
                                               void *ctx);
 
-// Cancels an unfinished change of the members, and completes when the set has its previous members again. It fails if no change is
-// unfinished. Since ABI 1.17.
+// Cancels an unfinished change of the members, and completes when the set has its previous members again. It fails if no change is in
+// progress. Since ABI 1.17.
 rsl_status RSL_CALL rsl_replica_cancel_member_change(const struct rsl_replica *replica,
                                                      rsl_done_fn done,
                                                      void *ctx);
 
-// If the id is NULL, this member gives up the leadership, provided that it leads and another member can take over. Otherwise the
-// leadership goes to the member with that id; make the call on the leader or on that member. The call fails unless that member
-// leads within ten seconds.
+// Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and another member can take over. If
+// an id is given, it names the successor, and the call must be made on the leader or on the successor. The call fails unless the successor
+// becomes leader within ten seconds.
 rsl_status RSL_CALL rsl_replica_transfer_leadership(const struct rsl_replica *replica,
                                                     const char *id_or_null,
                                                     rsl_done_fn done,
@@ -607,29 +618,29 @@ rsl_status RSL_CALL rsl_replica_restore(const struct rsl_restore *restore,
                                         size_t count,
                                         struct rsl_position *cut_or_null);
 
-// Starts 1 to 254 members, and waits until all vote and one leads. The set chooses directories, ids and addresses itself, and ignores
-// the environment.
+// Starts a test set of 1 to 254 members, and waits until all have begun to vote and one is the leader. The set chooses directories, ids
+// and addresses itself, and ignores the environment.
 rsl_status RSL_CALL rsl_test_set_start(const struct rsl_application *application,
                                        uint32_t members,
                                        const struct rsl_setting *settings,
                                        size_t count,
                                        struct rsl_test_set **set);
 
-// Ends the members and removes their files. It returns as rsl_replica_stop does. No other thread may use the set any more, but the
-// handles of its members stay valid. NULL is ignored.
+// Ends the members and removes their files. Like `rsl_replica_stop`, the call waits until that is done, except inside a callback. No other
+// thread may use the set any more, but the handles of its members stay valid. NULL is ignored.
 void RSL_CALL rsl_test_set_free(struct rsl_test_set *set);
 
-// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle stays valid when the member restarts, and
-// gives RSL_E_STATE while the member is stopped. Callbacks may call this.
+// Stores a new handle of a member in `*replica`. Release the handle with `rsl_replica_free`. The handle stays valid when the member
+// restarts, and gives RSL_E_STATE while the member is stopped. Callbacks may call this.
 rsl_status RSL_CALL rsl_test_set_member(const struct rsl_test_set *set,
                                         uint32_t member,
                                         struct rsl_replica **replica);
 
-// Waits for a leader that is not cut off from the majority, and writes its number to member.
+// Waits for a leader that is not cut off from the majority, and writes the leader's number to `*member`.
 rsl_status RSL_CALL rsl_test_set_leader(const struct rsl_test_set *set, uint32_t *member);
 
-// Applies a command exactly once, even if elections occur meanwhile. It calls done with the answer before it returns RSL_OK. Only
-// the bytes and the required version of write are used.
+// Applies a command exactly once, even if elections occur meanwhile. The function calls `done` with the answer before it returns `RSL_OK`.
+// Of the argument `write`, only the bytes and the required version are used.
 rsl_status RSL_CALL rsl_test_set_write(const struct rsl_test_set *set,
                                        const struct rsl_write *write,
                                        rsl_done_fn done,
@@ -638,7 +649,7 @@ rsl_status RSL_CALL rsl_test_set_write(const struct rsl_test_set *set,
 // Stops a member, if it is running, without a handover of the leadership.
 rsl_status RSL_CALL rsl_test_set_stop(const struct rsl_test_set *set, uint32_t member);
 
-// Stops a member, and starts it on its files.
+// Stops a member, and restarts it with its existing files.
 rsl_status RSL_CALL rsl_test_set_restart(const struct rsl_test_set *set, uint32_t member);
 
 // Restarts a member without any of its files.
@@ -655,9 +666,9 @@ rsl_status RSL_CALL rsl_test_set_same_state(const struct rsl_test_set *set,
                                             rsl_view_fn view,
                                             void *ctx);
 
-// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED
-// names the first broken clause. The set needs three members, whose handles give RSL_E_STATE meanwhile. The function calls draw
-// and view on this thread.
+// Checks each clause of the application's contract, and then runs the set through the given number of random faults. After `RSL_E_FAILED`,
+// the error message names the first clause that was violated. The set needs three members. During the test, calls on their handles return
+// `RSL_E_STATE`. The function calls draw and view on this thread.
 rsl_status RSL_CALL rsl_test_set_shake(const struct rsl_test_set *set,
                                        uint64_t seed,
                                        uint32_t faults,
@@ -673,8 +684,9 @@ rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
                                                 rsl_draw_fn draw,
                                                 void *ctx);
 
-// Checks that this build, in this process, loads the checkpoints and replays the commands of a file from rsl_test_set_record_history with
-// the same digests. Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+// Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's checkpoints and replays its commands
+// in this process, and compares the digests with the recorded ones. If there is no digest, it compares the answers. RSL_E_FAILED names the
+// first difference. Since ABI 1.15.
 rsl_status RSL_CALL rsl_test_set_check_history(const struct rsl_test_set *set,
                                                const char *file);
 

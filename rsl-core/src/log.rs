@@ -23,7 +23,7 @@ use crate::types::Escaped;
 /// hangs, no thread waits.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
-/// Installs the subscriber of the process. It writes the lines of this level and the more severe ones to standard error.
+/// Installs the global `tracing` subscriber. It writes all lines that are at least as severe as `level` to standard error.
 ///
 /// # Errors
 /// When the process has a subscriber already, or can create no thread.
@@ -41,7 +41,7 @@ pub fn to(output: impl Write + Send + 'static, level: Level) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-/// The output for a subscriber of your own: give it to `with_writer`. A write to it never fails. Control characters within a line are
+/// A log writer for your own `tracing` subscriber. Pass it to `with_writer`. Writes never fail. Control characters within a line are
 /// escaped, so turn colours off.
 #[derive(Clone, Debug)]
 pub struct Writer {
@@ -119,7 +119,7 @@ impl<W: Write> Lines<W> {
         }
     }
 
-    /// Returns whether all of the line was written.
+    /// Writes a line, and returns whether the whole line was written.
     fn write(&mut self, line: &str) -> bool {
         let mut left = line.as_bytes();
         while !left.is_empty() {

@@ -30,23 +30,26 @@ pub struct rsl_cookie_sink {
 /// The library resolves host names itself; resolve_node is not called.
 pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 
-/// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's ctx
-/// as its first argument, must return normally, and may call the machine's request and query functions.
+/// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's
+/// `ctx` as its first argument, must return normally, and may call the machine's request and query functions.
 ///
-/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
-/// and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
-/// the library or by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated
-/// requests, the notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread
-/// executes and saves, and others run fast reads. Callbacks with exclusive access run one at a time, and never during a callback
-/// with shared access. Callbacks with shared access may overlap each other. All other callbacks may overlap anything on another
-/// thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute may also run on the thread of the
-/// protocol, which the library always makes itself.
+/// The thread that calls `rsl_machine_initialize` runs `load_state`, and executes the requests that are already in the log. The thread that
+/// unloads the machine runs the resulting aborts and `shut_down`.
+///
+/// Each machine has its own threads for the other callbacks, created by the library or by `rsl_spawn`. The machine's main thread runs
+/// `can_become_primary`, `accept_message`, `notify_status`, the aborts of replicated requests, the notifications of a bootstrap, and the
+/// first `resolve_node` for each member of a configuration. A second thread executes requests and saves checkpoints. Further threads run
+/// fast reads. If `apply_on_loop` is set, then `before_execute`, `execute_replicated` and `after_execute` may also run on the consensus
+/// thread, which the library always creates itself.
+///
+/// Callbacks with exclusive access run one at a time, and never during a callback with shared access. Callbacks with shared access may
+/// overlap each other. All other callbacks may overlap any callback on another thread.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {
     /// sizeof(rsl_callbacks).
     pub struct_size: u32,
-    /// RSL_CB_*.
+    /// A combination of `RSL_CB_*` flags.
     pub flags: u32,
     /// Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not
     /// usable; the next older one is then tried. The reader belongs to the library. Mandatory.
@@ -71,17 +74,17 @@ pub struct rsl_callbacks {
     pub execute_fast_read: Option<
         unsafe extern "C" fn(ctx: *mut c_void, request: *const c_void, len: usize, cookie: *mut c_void),
     >,
-    /// Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
-    /// has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
+    /// Called when a request is aborted, and receives the request's cookie. A replicated request may still be executed, but without its
+    /// cookie. The callback has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
     /// Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to decline, which suspends
     /// checkpoints until rsl_machine_allow_save_state. If a write fails, for example because the receiver has disconnected, still return 1,
     /// so that only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
-    /// Runs with shared access. A checkpoint of the state after seq is durable in file.
+    /// Runs with shared access. Reports that the checkpoint of decree `seq` is now durable. `file` is its path.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
-    /// Runs with shared access. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no
-    /// source.
+    /// Runs with shared access. A checkpoint was copied from another replica. `file_or_null` is NULL if the application requested a copy,
+    /// but no replica could supply one.
     pub state_copied: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -97,20 +100,20 @@ pub struct rsl_callbacks {
     /// Runs with exclusive access. The configuration has changed. If this machine requested the change, cookie is the cookie of
     /// that request. Mandatory.
     pub notify_configuration_changed: Option<unsafe extern "C" fn(ctx: *mut c_void, cookie: *mut c_void)>,
-    /// Runs with exclusive access. Returns the cookie of an aborted configuration change that this machine requested.
-    /// notify_configuration_changed will not get that cookie. Mandatory.
+    /// Runs with exclusive access. Called when a configuration change that this machine requested is aborted, and receives the cookie of
+    /// that request. notify_configuration_changed will not get that cookie. Mandatory.
     pub abort_change_configuration:
         Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
     /// Returns whether this machine may start an election. A NULL callback means yes.
     pub can_become_primary: Option<unsafe extern "C" fn(ctx: *mut c_void, sink: *mut rsl_cookie_sink) -> i32>,
-    /// Returns whether a vote or Prepare of this member should be answered. data is the sender's primary cookie, or NULL if there is none.
-    /// A NULL callback means yes.
+    /// Returns whether a vote or Prepare from the member `from` should be answered. `data` is the sender's primary cookie, or NULL if there
+    /// is none. A NULL callback means yes.
     pub accept_message: Option<
         unsafe extern "C" fn(ctx: *mut c_void, from: *const rsl_node, data: *const c_void, len: u32) -> i32,
     >,
     /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like RSL_CB_DEFAULT_RESOLVE.
     pub resolve_node: Option<unsafe extern "C" fn(ctx: *mut c_void, node: *mut rsl_node) -> i32>,
-    /// The machine has ended, or is about to: the last callback. Mandatory.
+    /// Called when the machine has ended, or is about to end. No other callback follows. Mandatory.
     pub shut_down: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status)>,
 }
 
@@ -142,7 +145,7 @@ pub(crate) fn cookie_in(cookie: *mut c_void) -> Cookie {
 }
 
 fn cookie_out(cookie: Cookie) -> *mut c_void {
-    // The cookie was made from a pointer of this process, and only 64-bit targets are supported, so it fits.
+    // The cookie always fits in a `usize`, because it was made from a pointer of this process, and only 64-bit targets are supported.
     usize::try_from(cookie.0).map_or(std::ptr::null_mut(), std::ptr::with_exposed_provenance_mut)
 }
 
@@ -151,8 +154,8 @@ fn cookie_out(cookie: Cookie) -> *mut c_void {
 macro_rules! call {
     ($machine:expr, $name:ident($($argument:expr),*), else $otherwise:expr) => {
         match $machine.table.$name.filter(|_| $machine.listens()) {
-            // SAFETY: the application promised with `rsl_machine_create` that its callbacks can be called with this context from
-            // any thread until the machine is released; the arguments live until it returns.
+            // SAFETY: `rsl_machine_create` requires that the callbacks can be called with this context from any thread until the machine is
+            // released. The arguments stay valid until the callback returns.
             Some(callback) => unsafe { callback($machine.ctx.0, $($argument),*) },
             None => $otherwise,
         }
@@ -168,8 +171,8 @@ impl Machine {
         !self.is_muted() && !is_cancelled()
     }
 
-    /// Abandons the restore if a callback has cancelled it. This check follows each callback of a restore, so that the restore
-    /// stops where the application stopped.
+    /// Aborts the restore if a callback has cancelled it. This check runs after each callback of a restore, so that the restore goes no
+    /// further than the callback that cancelled it.
     fn leave_cancelled_restore(&self) {
         if is_cancelled() && self.life() == Life::Starting {
             leave();
@@ -215,7 +218,8 @@ impl StateMachine for Machine {
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         let Some(store) = *self.store.lock() else { return Ok(None) };
         let answers = || self.listens() && !self.has_failed();
-        // SAFETY: only a replica that starts or runs asks for the position, and the application still takes callbacks.
+        // SAFETY: this method is called only while the replica is starting or running, and `answers` checks that callbacks are still
+        // enabled.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
         // Discard the position if the application failed or was released during the call. A wrong position is dangerous, because the
@@ -245,11 +249,12 @@ impl StateMachine for Machine {
         let saved = call!(self, try_save_state(handle), else 0) != 0;
         dead(handle);
         self.leave_cancelled_restore();
-        // The application may have destroyed its state during the save.
+        // Discard the checkpoint also if callbacks were disabled or the application failed, because the application may then have destroyed
+        // its state during the save.
         if !saved || !self.listens() || self.has_failed() {
             return SaveAnswer::Refused;
         }
-        // Unlike a refusal, a failed write does not suspend later checkpoints [CABI-53].
+        // A failed write does not suspend later checkpoints. They are suspended only if the save is refused [CABI-53].
         if writer.result().is_ok() { SaveAnswer::Saved } else { SaveAnswer::Failed }
     }
 
@@ -293,7 +298,7 @@ impl StateMachine for Machine {
     fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
         let node = c_node(from);
         let data = if cookie.is_empty() { std::ptr::null() } else { cookie.as_ptr().cast() };
-        // A cookie is part of a message, whose length has 32 bits.
+        // The length fits in a `u32`, because the cookie is part of a message, and a message's length has 32 bits.
         let len = u32::try_from(cookie.len()).unwrap_or(u32::MAX);
         call!(self, accept_message(&raw const node, data, len), else 1) != 0
     }
@@ -331,8 +336,8 @@ impl StateMachine for Machine {
     }
 }
 
-/// Sets the primary cookie, which travels with the Prepare and the votes of this machine; the last call wins. Only inside
-/// can_become_primary. The bytes are copied.
+/// Sets the primary cookie, which this machine sends with its Prepare message and its log entries. Call this only inside
+/// `can_become_primary`. A later call replaces the cookie. The bytes are copied.
 ///
 /// # Safety
 /// `sink` was passed to the running callback; `data` is valid for `len` bytes.
@@ -348,7 +353,7 @@ pub unsafe extern "C" fn rsl_cookie_sink_set(
     })
 }
 
-/// Threads made by the application [CABI-22].
+/// Creates threads through the application's `rsl_spawn` function [CABI-22].
 #[derive(Clone, Copy)]
 pub(crate) struct AppThreads(pub(crate) rsl_spawn);
 
@@ -360,7 +365,7 @@ impl std::fmt::Debug for AppThreads {
 
 // SAFETY: the function and its context may be used from any thread, as `rsl_machine_initialize` demands.
 unsafe impl Send for AppThreads {}
-// SAFETY: as above.
+// SAFETY: `rsl_machine_initialize` requires that the function and its context can be used from any thread.
 unsafe impl Sync for AppThreads {}
 
 /// The closure that a thread runs. The application passes a pointer to it to `thread_main`.
@@ -380,7 +385,7 @@ impl ThreadSpawner for AppThreads {
         // SAFETY: the application's function follows the contract of `rsl_spawn`, and `arg` is the box that `thread_main` expects.
         let result = unsafe { spawn(self.0.ctx, Some(thread_main), priority as i32, arg.cast()) };
         if result != 0 {
-            // SAFETY: with this result the application has promised not to run `thread_main`, so the box is still ours.
+            // SAFETY: a non-zero result of `spawn` guarantees that `thread_main` will never run, so this function still owns the box.
             drop(unsafe { Box::from_raw(arg) });
             return Err(io::Error::other(format!(
                 "the application could not create the thread {name}: {result}"

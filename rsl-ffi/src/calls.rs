@@ -36,8 +36,8 @@ fn below_4_gib(request: &[u8]) -> Result<&[u8], Fail> {
     }
 }
 
-/// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, which may have any value, comes back
-/// in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
+/// Submits a request. This function never blocks, runs no callback, and copies the bytes. The cookie may have any value. After `RSL_OK`,
+/// the cookie comes back in exactly one call of `execute_replicated` or `abort_request`. After any other result, no callback receives it.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
 /// RSL_E_TOO_LARGE.
@@ -60,10 +60,11 @@ pub unsafe extern "C" fn rsl_machine_replicate(
     })
 }
 
-/// Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
-/// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on
-/// this machine, in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL is
-/// never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its cookie.
+/// Submits a request on any machine of the set. The request is forwarded to the primary, which must also support ABI 1.10. During
+/// elections, the request waits for up to `timeout_ms`. It is executed once at most. Never blocks, never calls back. The bytes are copied.
+/// After RSL_OK the cookie comes back on this machine, in exactly one execute_replicated or abort_request. A request that is aborted with
+/// RSL_NOT_FORWARDED or RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its
+/// cookie.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied,
 /// RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
@@ -112,9 +113,9 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
     })
 }
 
-/// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks
-/// a majority, but writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
-/// exactly one execute_fast_read or, after timeout_ms, abort_request.
+/// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks a
+/// majority, but writes nothing to the log. This function runs no callback, and copies the bytes. After `RSL_OK`, the cookie comes back
+/// exactly once: in `execute_fast_read`, or in `abort_request` if `timeout_ms` expires.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
@@ -138,7 +139,8 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
 
 /// Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
 /// them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
-/// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the cookie of the set.
+/// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the configuration cookie in
+/// `members`.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///
@@ -177,8 +179,8 @@ pub unsafe extern "C" fn rsl_machine_copy_state(
     })
 }
 
-/// Asks the machine to start one election. If a checkpoint or the execution prevents that, the machine keeps trying for up to an election
-/// delay.
+/// Asks the machine to start one election. If a checkpoint or the execution of committed decrees prevents that, the machine keeps trying
+/// for up to an election delay.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -187,8 +189,9 @@ pub unsafe extern "C" fn rsl_machine_attempt_promotion(machine: *mut rsl_machine
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::attempt_promotion) })
 }
 
-/// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the exit policy says
-/// otherwise. The call is ignored if the machine is not primary, the version is below 5, or no other member can take over.
+/// Makes the machine step down as primary. Once a majority has accepted that, the machine shuts down and the process ends with code 0,
+/// unless the exit policy says otherwise. The call is ignored if the machine is not primary, the protocol version is below 5, or no other
+/// member can take over.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -197,7 +200,7 @@ pub unsafe extern "C" fn rsl_machine_relinquish_primary(machine: *mut rsl_machin
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::relinquish_primary) })
 }
 
-/// Sets the election delay, which applies from the next deadline on; 0 counts as 100 ms.
+/// Sets the election delay. The new value applies the next time the election timer is set. A value of 0 means 100 ms.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -212,7 +215,7 @@ pub unsafe extern "C" fn rsl_machine_change_election_delay(
     })
 }
 
-/// Suspends (0) or allows saving checkpoints. The choice does not survive a restart.
+/// Sets whether the machine may save checkpoints. Pass 0 to suspend saving. The setting does not survive a restart.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -223,7 +226,7 @@ pub unsafe extern "C" fn rsl_machine_allow_save_state(machine: *mut rsl_machine,
     })
 }
 
-/// Sets the payload of this machine's answers to votes, from the next answer on.
+/// Sets the vote payload that this machine sends with its acknowledgements, from the next acknowledgement on.
 ///
 /// # Safety
 /// `machine` is a handle.

@@ -1,4 +1,4 @@
-//! Calls whose callbacks run on the caller's thread, and how a callback cancels such a call.
+//! Lets a callback cancel the library call that invoked it. This applies to calls that run their callbacks on the caller's thread.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -37,7 +37,7 @@ pub(crate) fn cancellable<T>(body: impl FnOnce() -> Result<T, Fail>) -> Result<T
     }
 }
 
-/// Whether a callback has cancelled the call of this thread.
+/// Whether a callback has cancelled the library call that is running on this thread.
 pub(crate) fn is_cancelled() -> bool {
     CALL.get() == Call::Cancelled
 }

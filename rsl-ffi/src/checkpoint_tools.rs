@@ -65,7 +65,7 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
             let mut writer = Writer::borrowed(file);
             let handle = (&raw mut writer).cast::<rsl_writer>();
             born(handle);
-            // SAFETY: the caller passes a function that can be called with `ctx`; the writer lives until it returns.
+            // SAFETY: the caller guarantees that `save` can be called with `ctx`. The writer stays valid until `save` returns.
             unsafe { save(ctx, handle) };
             dead(handle);
             let failed = |code| io::Error::other(format!("writing the state failed with {code}"));

@@ -2,15 +2,16 @@
 
 use std::io;
 
-/// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative values say
-/// that the call itself was wrong or failed; `rsl_last_error` describes a negative result. The codes are never renumbered.
+/// The result of most functions. The values 0..6 are those of the legacy `RSLResponseCode`. Values from 100 up are response codes that this
+/// library adds. A negative value means that the call itself was invalid or has failed, and `rsl_last_error` gives the reason. The codes
+/// are never renumbered.
 pub type rsl_status = i32;
 
 /// Success. If the call submitted a request, the request was accepted, and its cookie comes back exactly once.
 pub const RSL_OK: rsl_status = 0;
 /// This replica has not yet executed the decree that the fast read needs.
 pub const RSL_FAST_READ_STALE: rsl_status = 1;
-/// This replica is not the primary. For an aborted request: its outcome is unknown.
+/// This replica is not the primary. If a request is aborted with this code, the outcome of the request is unknown.
 pub const RSL_NOT_PRIMARY: rsl_status = 2;
 /// The replica is draining its requests, or is shutting down.
 pub const RSL_SHUTTING_DOWN: rsl_status = 3;
@@ -18,19 +19,19 @@ pub const RSL_SHUTTING_DOWN: rsl_status = 3;
 pub const RSL_ALREADY_BOOTSTRAPPED: rsl_status = 4;
 /// The bootstrap did not produce a primary in time, or cannot succeed.
 pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;
-/// An argument that the library understands but cannot use: an empty or oversized request, an unusable member set.
+/// An argument is well-formed but unusable, such as an empty or oversized request, or an invalid member set.
 pub const RSL_INVALID_PARAMETER: rsl_status = 6;
 /// The request queue has reached its size limit; try again later.
 pub const RSL_QUEUE_FULL: rsl_status = 100;
-/// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
+/// A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be executed. Since ABI 1.10.
 pub const RSL_NOT_FORWARDED: rsl_status = 101;
 /// An argument is NULL, out of range or malformed.
 pub const RSL_E_ARGUMENT: rsl_status = -1;
-/// The machine is not initialised, was unloaded, or is running already.
+/// The machine is in the wrong state for this call: it is not initialised, was unloaded, or is already running.
 pub const RSL_E_STATE: rsl_status = -2;
-/// The call would wait for the callback that makes it.
+/// The call was made from a callback, and would deadlock by waiting for that callback.
 pub const RSL_E_REENTRANT: rsl_status = -3;
-/// The buffer is too small; the needed count was written.
+/// The buffer is too small. The call has stored the required number of elements in its count argument.
 pub const RSL_E_BUFFER_TOO_SMALL: rsl_status = -4;
 /// A struct_size is invalid, or the caller uses a field that this library does not know.
 pub const RSL_E_ABI: rsl_status = -5;
@@ -85,7 +86,7 @@ pub const RSL_WIN32_NAME_TOO_LONG: rsl_win32 = 206;
 /// Win32: the device failed.
 pub const RSL_WIN32_IO_DEVICE: rsl_win32 = 1117;
 
-/// The Win32 number of an I/O error, and never an errno. On Windows, the system's own number is used [API-7].
+/// Converts an I/O error to a Win32 error number. The result is never an errno. On Windows, the system's own number is used [API-7].
 pub(crate) fn win32(error: &io::Error) -> rsl_win32 {
     #[cfg(windows)]
     if let Some(number) =
@@ -103,7 +104,7 @@ pub(crate) fn win32(error: &io::Error) -> rsl_win32 {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => RSL_WIN32_DISK_FULL,
         io::ErrorKind::InvalidFilename => RSL_WIN32_NAME_TOO_LONG,
         io::ErrorKind::ResourceBusy | io::ErrorKind::WouldBlock => RSL_WIN32_SHARING_VIOLATION,
-        // A checkpoint that ends early or whose blocks are damaged.
+        // These errors mean that a checkpoint is truncated or has damaged blocks.
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => RSL_WIN32_CRC,
         _ => RSL_WIN32_IO_DEVICE,
     }

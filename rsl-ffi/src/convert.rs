@@ -19,7 +19,7 @@ use crate::types::{
     rsl_config, rsl_health, rsl_member_view, rsl_node, rsl_stats,
 };
 
-/// The bytes before the NUL of an array; `None` when there is no NUL.
+/// Returns the bytes of `array` before the first NUL, or `None` if there is no NUL.
 fn until_nul<const N: usize>(array: &[c_char; N]) -> Option<Vec<u8>> {
     let end = array.iter().position(|byte| *byte == 0)?;
     Some(array[..end].iter().map(|byte| byte.to_ne_bytes()[0]).collect())
@@ -94,7 +94,7 @@ pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> 
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })
 }
 
-/// Refuses a set that no protocol version can use, even if no machine runs [API-108].
+/// Rejects a list of members that is invalid in every protocol version. This check works even if no machine is running [API-108].
 pub(crate) fn usable(members: MemberSet) -> Result<MemberSet, Fail> {
     match members.verify(ProtocolVersion::V6) {
         Ok(()) => Ok(members),
@@ -109,8 +109,8 @@ pub(crate) fn version(number: i32) -> Result<ProtocolVersion, Fail> {
         .ok_or_else(|| Fail::argument(format!("protocol version {number} is unknown")))
 }
 
-/// Converts seconds. A negative number becomes `Duration::MAX`, which the library then refuses with the name of the
-/// parameter.
+/// Converts seconds to a `Duration`. A negative number becomes `Duration::MAX`, so that the later range check fails with an error that
+/// names the parameter.
 fn seconds(count: i64) -> Duration {
     u64::try_from(count).map_or(Duration::MAX, Duration::from_secs)
 }
@@ -168,8 +168,8 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         })
 }
 
-/// The title of the legacy library's notification about a failed start. It names the first directory that could not be
-/// created [API-46].
+/// Returns the title that the legacy library uses in its notification about a failed start. For a directory error, the title says which
+/// directory was the first that could not be created [API-46].
 pub(crate) fn title(error: &StartError, config: &Config, member: MemberId) -> &'static str {
     let error = match error {
         StartError::Directory(cause) if !matches!(cause, DirectoryError::Journal { .. }) => cause,

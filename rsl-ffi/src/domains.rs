@@ -1,5 +1,5 @@
-//! Support for processes with several domains, such as AppDomains or plug-ins, whose functions become invalid when their domain is
-//! unloaded.
+//! Support for processes that unload parts of their code, such as AppDomains or plug-ins. Such a part is called a domain, and its callbacks
+//! become invalid when it is unloaded.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// address.
 static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new());
 
-/// Every notification holds this lock for reading.
+/// Every running notify callback holds this lock for reading, so that `rsl_remove_notify` can wait for those callbacks.
 static NOTIFYING: RwLock<()> = RwLock::new(());
 
 thread_local! {
@@ -32,12 +32,13 @@ pub(crate) fn policy_of(machine: *mut rsl_machine) -> Option<ExitPolicy> {
     POLICIES.lock().get(&machine.addr()).copied()
 }
 
-/// Drops the machine's own exit policy; another handle may get its address.
+/// Removes the machine's own exit policy, because a later handle may be allocated at the same address.
 pub(crate) fn forget(machine: *const rsl_machine) {
     POLICIES.lock().remove(&machine.addr());
 }
 
-/// Begins a notification, which lasts as long as the returned guard. Also returns this thread's own notify function.
+/// Marks a notification as in progress until the returned guard is dropped. Also returns the notify function that was set for this thread,
+/// if any.
 pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
     (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
 }
@@ -61,8 +62,8 @@ pub unsafe extern "C" fn rsl_machine_set_exit_policy(
     })
 }
 
-/// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init. A NULL function restores the function
-/// of rsl_init. On return, *notify holds the previous function.
+/// Sets `*notify` as the callback for notifications that this thread raises. The callback receives the `notify_ctx` that was passed to
+/// `rsl_init`. If `*notify` is NULL, the thread uses the callback from `rsl_init` again. On return, *notify holds the previous function.
 ///
 /// # Safety
 /// `notify` can be read and written; its function is callable on this thread until it is replaced.
@@ -75,7 +76,8 @@ pub unsafe extern "C" fn rsl_swap_thread_notify(notify: *mut rsl_notify_fn) -> r
     })
 }
 
-/// Removes the notify function of rsl_init if it equals notify; logging continues. Waits up to 2 s for notifications in progress.
+/// Unregisters `notify`, if it is the notification callback that was passed to `rsl_init`. Logging continues. The call waits up to 2 s for
+/// notifications in progress.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_remove_notify(notify: rsl_notify_fn) {
     guard!((), [] {

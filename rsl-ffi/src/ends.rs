@@ -18,15 +18,17 @@ use crate::waiting::Waiting;
 /// for the caller.
 const ABANDONING: Duration = Duration::from_secs(1);
 
-/// Makes a started machine call `attend` when its replica ends.
+/// Arranges for `attend`, which handles the end of a replica, to run when the machine's replica stops.
 pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
     let machine = Arc::clone(machine);
     replica.when_ended(move |reason| {
         if is_cancelled() {
-            // A final callback has thrown an exception, which must reach the caller, so the process must not end.
+            // A callback has thrown an exception while the machine was ending. The exception must reach the caller, so the process must not
+            // end.
             machine.keep_process();
         }
-        // `attend` gets its own thread, because it may end the process, and ending the process waits for other threads.
+        // Run `attend`, which handles the end of the replica, on its own thread. It may end the process, and ending the process waits for
+        // other threads.
         let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
         if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
             fatal(&format!("cannot create a thread for the end of a replica: {error}"));
@@ -58,8 +60,7 @@ fn attend(machine: &Machine, reason: StopReason) {
                 exit_now();
             }
         }
-        // Only this application has failed: the library and the other machines are sound. The replica has logged an
-        // alert.
+        // Only this application has failed: the library and the other machines are unaffected. The replica has logged an alert.
         StopReason::ApplicationFailed(_) => {}
         StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
             fatal(&why)
@@ -70,13 +71,15 @@ fn attend(machine: &Machine, reason: StopReason) {
     machine.set_life(Life::Idle);
 }
 
-/// Ends the machine: chosen decrees finish, waiting requests are aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads end and
-/// ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn, the process ends with
-/// code 0 unless the exit policy says otherwise. The call waits for all these steps. Inside a callback of this machine, or of a machine
-/// that this machine is unloading, it only begins them. It does nothing if the machine is not running. The machine may be initialised
+/// Stops the machine. Committed decrees are executed, waiting requests are aborted with `RSL_SHUTTING_DOWN`, `shut_down` is called, all
+/// threads end, and the ports close. The aborts and `shut_down` run on this thread. If the machine was initialised without `rsl_spawn`, the
+/// process then exits with code 0, unless the exit policy prevents that.
+///
+/// The call normally waits for all these steps. It returns without waiting if it is made from a callback of this machine, or from a
+/// callback of a machine that this machine is unloading. It does nothing if the machine is not running. The machine may be initialised
 /// again.
 ///
-/// Errors: RSL_E_CALLBACK after rsl_cancel_call.
+/// Errors: `RSL_E_CALLBACK` after `rsl_cancel_call`.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -135,7 +138,8 @@ pub extern "C" fn rsl_unload_all() {
 /// process continues, and the machine may be initialised again. If the machine is starting, the start fails instead. Never waits.
 ///
 /// Call it inside the callback that fails, and return from that callback as usual. The decree gets no further execute_replicated and no
-/// after_execute; its other cookies, unless NULL, come back in abort_request. After a restart, the decree is executed again.
+/// after_execute; the non-NULL cookies of its remaining requests come back in `abort_request`. After a restart, the decree is executed
+/// again.
 ///
 /// Errors: RSL_E_STATE. Since ABI 1.10.
 ///
@@ -158,8 +162,8 @@ pub unsafe extern "C" fn rsl_machine_fail(
     })
 }
 
-/// Releases a machine. If the machine is running, it is stopped first, with all its callbacks, without ending the process. Inside a
-/// callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
+/// Releases a machine. If the machine is running, it is stopped first. The usual shutdown callbacks run, but the process does not end.
+/// Inside a callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
@@ -208,6 +212,8 @@ fn abandon(machine: &Machine) {
     }
 }
 
+/// Stops the machine by calling `end`, and frees the handle if the machine has stopped.
+///
 /// # Safety
 /// `handle` is NULL or a handle that nobody uses any more.
 unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fail> {
@@ -217,7 +223,8 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
     let machine = &unsafe { crate::guard::handle(handle) }?.machine;
     if is_exiting() {
-        // A destructor of the application is calling while the process exits. The exit releases all resources anyway.
+        // The process is exiting, so this call comes from a destructor of the application. Only disable the callbacks, because the exit
+        // releases all resources anyway.
         machine.muted.store(true, Ordering::SeqCst);
         return Ok(());
     }

@@ -12,16 +12,16 @@ use crate::process::exit_policy;
 use crate::standard::output_line;
 use crate::types::{RSL_EXIT_REASON_FATAL, RSL_EXIT_REASON_SHUTDOWN};
 
-/// Whether the application has minidumps turned on. If so, a failed assertion exits with code 1. Otherwise the process
-/// fails fast.
+/// Whether the application has minidumps turned on. If so, a failed assertion exits with code 1. Otherwise the process aborts, so that the
+/// system can write a dump.
 pub(crate) static MINIDUMPS: AtomicBool = AtomicBool::new(true);
 
 /// The thread that ends the process.
 static ENDING: Mutex<Option<ThreadId>> = Mutex::new(None);
 
-/// Ends the process. It writes a log entry, notifies the application, prints a line on standard output, calls the exit
-/// policy, and exits with code 1. If dumps are off, it aborts instead, so that the system can write a dump. A second
-/// thread that comes here waits for the first.
+/// Ends the process. It writes a log entry, notifies the application, prints a line on standard output, calls the exit policy, and exits
+/// with code 1. If the application has turned minidumps off, it aborts instead, so that the system can write a dump. A second thread that
+/// comes here waits for the first.
 pub(crate) fn fatal(what: &str) -> ! {
     let me = thread::current().id();
     let other = {
@@ -50,7 +50,7 @@ pub(crate) fn fatal(what: &str) -> ! {
     fail_fast(what);
 }
 
-/// Ends the process so that the system keeps a core file, if it is configured to.
+/// Aborts the process, so that the operating system writes a core file if core files are enabled.
 #[cfg(not(windows))]
 fn fail_fast(_: &str) -> ! {
     std::process::abort();
@@ -61,7 +61,7 @@ fn fail_fast(_: &str) -> ! {
 fn fail_fast(what: &str) -> ! {
     use windows_sys::Win32::Foundation::ERROR_FAIL_FAST_EXCEPTION;
     use windows_sys::Win32::System::Diagnostics::Debug::{EXCEPTION_RECORD, RaiseFailFastException};
-    /// The system fills in the address of the caller.
+    /// A flag for `RaiseFailFastException`, which makes Windows use the caller's address as the exception address.
     const FAIL_FAST_GENERATE_EXCEPTION_ADDRESS: u32 = 1;
     let what = c_text(what);
     let mut record = EXCEPTION_RECORD {
@@ -70,7 +70,7 @@ fn fail_fast(what: &str) -> ! {
         ..EXCEPTION_RECORD::default()
     };
     record.ExceptionInformation[0] = what.as_ptr().expose_provenance();
-    // SAFETY: the record is valid, and so is the text that it names. A NULL context means the caller's context.
+    // SAFETY: `record` and the string that it points to are valid. A NULL context means the caller's context.
     unsafe {
         RaiseFailFastException(&raw const record, std::ptr::null(), FAIL_FAST_GENERATE_EXCEPTION_ADDRESS)
     };

@@ -1,4 +1,4 @@
-//! The macro that guards every exported function, the last error of a thread, and the handles that are alive.
+//! Defines the macro that guards every exported function. Also tracks each thread's last error, and which handles are alive.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -43,7 +43,7 @@ thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
-/// The text of the last negative result or `RSL_INVALID_PARAMETER` on this thread.
+/// Returns the error message of the last call on this thread that returned a negative code or `RSL_INVALID_PARAMETER`.
 pub(crate) fn last_error() -> String {
     LAST_ERROR.try_with(|text| text.borrow().clone()).unwrap_or_default()
 }
@@ -59,8 +59,8 @@ macro_rules! guard {
     (@with $run:ident, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
         $crate::guard::$run(|| {
             $(
-                // SAFETY: the caller of the exported function passes pointers as its documentation and the rules at
-                // the top of this crate say: NULL, or valid for the call; the conversion checks for NULL.
+                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid during the call, as the
+                // function's documentation and the crate's rules require. The conversion checks for NULL.
                 let $name = unsafe { $crate::guard::$how($($argument),*) }
                     .map_err(|fail| fail.about(stringify!($name)))?;
             )*
@@ -70,7 +70,8 @@ macro_rules! guard {
     ($otherwise:expr, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
         $crate::guard::value($otherwise, || {
             $(
-                // SAFETY: as above.
+                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid during the call. The conversion
+                // checks for NULL.
                 let $name = unsafe { $crate::guard::$how($($argument),*) }
                     .map_err(|fail| fail.about(stringify!($name)))?;
             )*
@@ -102,7 +103,7 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     }
 }
 
-/// Like [`status`], for a function that must not end the process.
+/// Runs the body of an exported function as [`status`] does, but turns a panic into an error instead of ending the process.
 pub(crate) fn caught(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     let failed = |payload: Box<dyn Any + Send>| Err(Fail::new(crate::RSL_E_FAILED, panic_text(&*payload)));
     status(|| catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(failed))
@@ -133,8 +134,8 @@ pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> String {
     text.unwrap_or("(no text)").to_owned()
 }
 
-/// While this guard lives, the thread counts as inside a process-wide callback: a log entry, a notification or the exit
-/// policy. Any thread of any machine may run such a callback [CABI-20].
+/// While this guard exists, the thread is marked as being inside a process-wide callback: the log, notify or exit-policy callback. Any
+/// thread of any machine may run such a callback [CABI-20].
 pub(crate) struct Inside(());
 
 impl Inside {
@@ -160,7 +161,8 @@ pub(crate) fn outside_process_callback(what: &str) -> Result<(), Fail> {
     if inside_process_callback() { Err(reentrant(what)) } else { Ok(()) }
 }
 
-/// Logs and returns the error for a call from a callback that would deadlock by waiting for that callback.
+/// Logs and returns `RSL_E_REENTRANT`. This error means that a callback has called a function that would wait for the same callback, and so
+/// deadlock.
 pub(crate) fn reentrant(what: &str) -> Fail {
     tracing::error!("{what} must not be called from this callback");
     Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from this callback"))

@@ -1,5 +1,5 @@
-//! Texts that stay valid after the callback that receives them. In the legacy library, the file, function and title of
-//! a log entry or notification are string literals, so services queue the pointers.
+//! Texts that stay valid after the callback that receives them has returned. In the legacy library, the file, function and title of a log
+//! entry or notification are string literals, so services keep the pointers for later use.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use crate::fatal::c_text;
 use crate::log::Entry;
 
-/// How many bytes of distinct titles are kept for one source line. Most lines have one title, but some put values into
-/// their title.
+/// How many bytes of distinct log entry titles are kept for one line of source code. Most lines always log the same title, but some put
+/// values into the title.
 const BYTES_PER_LINE: usize = 64 << 10;
-/// The title that replaces an entry's own title when that title cannot be kept.
+/// The placeholder title for a diagnostic log entry whose source line has used up its memory for titles (`BYTES_PER_LINE`).
 const SUBSTITUTE: &CStr = c"see the text of this entry";
 
 static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());

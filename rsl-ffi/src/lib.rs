@@ -32,7 +32,7 @@
 //! - A status is 0, a positive legacy code, or a negative code with a text; RSL_E_STATE on a machine that is not initialised.
 //! - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
 
-// The names of the C header are the names of the types.
+// The Rust types have the same names as in the C header.
 #![expect(non_camel_case_types, reason = "the names of the C header are the names of the types")]
 // The print macros panic when the line cannot be written, which would end the application; see `standard.rs`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

@@ -1,4 +1,4 @@
-//! The creation and the start of a machine, replay, bootstrap and pause.
+//! The functions that create, start, replay, bootstrap and pause a machine.
 
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
@@ -30,8 +30,8 @@ use crate::types::{
 };
 use std::sync::atomic::Ordering;
 
-/// Creates a machine that does nothing yet. The table is copied; ctx is given to every callback. Release it with
-/// rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
+/// Creates a machine, without starting it. The `callbacks` struct is copied, and `ctx` is passed to every callback. Release the machine
+/// with rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
 ///
 /// # Safety
 /// `callbacks` follows the pointer rules of this library, and its functions are callable from any thread; `out` can be written.
@@ -51,8 +51,8 @@ pub unsafe extern "C" fn rsl_machine_create(
     })
 }
 
-/// Starts the machine: restores its state from the working directory, listens, and joins the set. Blocks for the whole
-/// restore, whose callbacks run on this thread, and for minutes while a port is taken.
+/// Starts the machine: restores its state from the working directory, listens, and joins the set. The call blocks during the whole restore,
+/// and runs the restore's callbacks on this thread. It may also block for minutes if a port is in use.
 ///
 /// If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members is NULL, the machine waits to
 /// be bootstrapped, which needs version 4 or later. self is this node; version is 1..6. spawn creates the threads that run callbacks; NULL
@@ -93,7 +93,8 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
         let checked = cancellable(|| convert::config(&config, directory).map_err(|error| {
-            // The legacy library checks the members first, so their error takes precedence.
+            // If the member list is invalid too, report that instead of the configuration error, because the legacy library checks the
+            // members first.
             let error = match &members {
                 Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
                 None if !version.has_string_ids() => StartError::NeedsMembers(version),
@@ -196,7 +197,7 @@ fn start(
 ) -> Result<(), Fail> {
     let machine = &Arc::clone(&handle.machine);
     let _starting = Starting::begin(machine, "initialize")?;
-    // An application that has asked for TLS never gets plain text [DEC-7].
+    // If the application has asked for TLS with invalid settings, refuse to start rather than use unencrypted connections [DEC-7].
     if Tls::process().is_refusing() {
         let reason =
             "TLS was asked for, but its settings are not valid; the replica does not start without it";
@@ -217,10 +218,10 @@ fn start(
     started.inspect_err(|_| machine.replica.store(None))
 }
 
-/// Executes the history in a directory, as far as its logs show it to be committed, up to decree max_seq: without ports, threads or
-/// writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
-/// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With max_seq 0 nothing
-/// is done.
+/// Executes the decrees that a directory's logs show to be committed, up to decree `max_seq`. The replay opens no port, starts no thread
+/// and writes nothing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
+/// rsl_machine_current_sequence and rsl_machine_get_configuration report afterwards where the replay ended. The machine is not running
+/// after a replay. With max_seq 0 nothing is done.
 ///
 /// Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow a
 /// replay.
@@ -240,8 +241,8 @@ pub unsafe extern "C" fn rsl_machine_replay(
     })
 }
 
-/// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree checkpoint_seq, whatever
-/// decree the state has actually reached.
+/// Replays the log as `rsl_machine_replay` does, and then saves the state in the directory `checkpoint_dir`. The checkpoint is labelled
+/// with the decree `checkpoint_seq`, regardless of which decree the state has actually reached.
 ///
 /// Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when the checkpoint cannot be
 /// written.
@@ -267,11 +268,12 @@ fn replay(
     machine: &Arc<Machine>,
     run: impl FnOnce(&Arc<dyn StateMachine>) -> Result<Replica, ReplayError>,
 ) -> Result<(), Fail> {
-    // A callback may release the handle.
+    // Clone the `Arc`, because a callback may release the machine's handle.
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    // After a failed replay, the machine keeps the replica from `attach`, so that the caller can query how far the replay got.
+    // If the replay fails, the machine keeps the replica that its `attach` method has stored, so that the caller can query how far the
+    // replay got.
     let replayed = cancellable(|| Ok(run(&application)))?;
     replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");
@@ -331,7 +333,7 @@ pub unsafe extern "C" fn rsl_machine_pause(machine: *mut rsl_machine) -> rsl_sta
     })
 }
 
-/// Ends a pause; without effect when there is none.
+/// Resumes a paused machine. It has no effect if the machine is not paused.
 ///
 /// # Safety
 /// `machine` is a handle.

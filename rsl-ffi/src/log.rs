@@ -60,16 +60,16 @@ pub(crate) struct Entry {
 /// The thread that writes to standard error.
 pub(crate) type StandardError = OnceLock<Option<LogThread<String>>>;
 
-/// Where entries go.
+/// The destination of the diagnostic log.
 enum Sink {
-    /// To standard error, because `rsl_init` was not called [API-11].
+    /// Entries go to standard error, because `rsl_init` was not called [API-11].
     Stderr(StandardError),
     /// Entries are discarded [API-12].
     Nowhere,
-    /// To the application's callback, in place of log files [CABI-29].
+    /// Entries go to the application's callback instead of log files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// Entries are written to files. The `i32` is the minimum level for the log area RSL. All other areas use `LEVEL_STATUS` as their
-    /// minimum [API-111].
+    /// Entries are written to files. The `i32` is the minimum level for entries whose `log_id` is `LOG_RSL`. For all other entries, the
+    /// minimum is `LEVEL_STATUS` [API-111].
     Files(LogThread<Line>, i32),
 }
 
@@ -78,7 +78,7 @@ struct Context(*mut c_void);
 
 // SAFETY: the pointer is only passed back to the application, whose functions may be called from any thread.
 unsafe impl Send for Context {}
-// SAFETY: as above.
+// SAFETY: the pointer is only passed back to the application, whose functions may be called from any thread.
 unsafe impl Sync for Context {}
 
 static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
@@ -88,8 +88,8 @@ static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// Whether the current sink is `Sink::Nowhere`, which discards all entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
-/// Whether the process has used any interface other than `Replicated`. Until then, the process-wide log receives only warnings, and only if
-/// no replica's own log receives them.
+/// Whether the process has used any interface other than `Replicated`. While this is false, the process-wide diagnostic log receives only
+/// those warnings that go to no replica's own log.
 static HAS_USERS: AtomicBool = AtomicBool::new(false);
 /// Whether warnings, errors and alerts also go to the application's notify function [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
@@ -98,7 +98,7 @@ thread_local! {
     static LOGGING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Routes the library's trace events to this module, for machines and their tools.
+/// Routes the library's `tracing` events to this module, and enables the process-wide log, which machines and the offline tools use.
 pub(crate) fn connect() {
     if !HAS_USERS.swap(true, Ordering::Relaxed) {
         tracing::callsite::rebuild_interest_cache();
@@ -115,8 +115,8 @@ pub(crate) fn subscribe() {
     });
 }
 
-/// Installs the notify function and the sink. The notify function comes first, so that it is installed even if the sink
-/// fails [API-10] [HARD-501].
+/// Installs the notify function and the destination of the diagnostic log. The notify function is installed first, so that it works even if
+/// the log files cannot be opened [API-10] [HARD-501].
 pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(), Fail> {
     connect();
     *NOTIFY.write() = (params.notify, Context(params.notify_ctx));
@@ -135,7 +135,7 @@ pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(
     result
 }
 
-/// Log files, written on a thread of their own.
+/// Opens the diagnostic log files, and starts the thread that writes them.
 fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
     let mut files = LogFiles::open(path)?;
     LogThread::start(move |work| match work {
@@ -162,7 +162,7 @@ fn replace(sink: Sink) {
     SILENT.store(matches!(sink, Sink::Nowhere), Ordering::Relaxed);
     let old = std::mem::replace(&mut *SINK.write(), sink);
     match old {
-        // Closing the files writes their buffers.
+        // Stopping the log thread closes the files, which flushes their buffers.
         Sink::Files(thread, _) => thread.join(END),
         Sink::Stderr(thread) => {
             if let Some(thread) = thread.into_inner().flatten() {
@@ -177,7 +177,7 @@ fn replace(sink: Sink) {
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// Removes the notify function if it is the one at this address.
+/// Removes the notify function if its address equals `address`. Returns whether it was removed.
 pub(crate) fn remove_notify(address: usize) -> bool {
     NOTIFY.write().0.take_if(|notify| *notify as usize == address).is_some()
 }
@@ -258,7 +258,7 @@ fn to_sink(entry: &Entry) {
         Sink::Files(files, least) => {
             let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
             if entry.level >= from {
-                // An error may be the last entry of the process, so the caller waits until it is in the file.
+                // The process may end right after it logs an error, so the caller waits until such an entry is in the file.
                 let patience = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
                 files.write(Line::of(entry), patience);
             }
@@ -281,7 +281,8 @@ fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
         text: text.as_ptr(),
     };
     let _inside = Inside::enter();
-    // SAFETY: `rsl_init` requires a function that is callable from any thread. The record and its texts live until the function returns.
+    // SAFETY: `rsl_init` requires a function that is callable from any thread. `record` and its strings stay valid until the function
+    // returns.
     unsafe { log(context.0, &raw const record) };
 }
 
@@ -303,11 +304,13 @@ struct Entries;
 /// The `tracing` target of the span that names a replica. The span's id encodes the replica's address, so no table of spans is
 /// needed.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
-/// This bit is set in a span id that holds the number of a replica's diagnostic log, instead of the replica's address.
+/// If this bit is set in a span id, the id holds the number of a replica's diagnostic log. If it is clear, the id holds the replica's
+/// address.
 const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {
-    /// The ids of the spans that this thread is in, innermost first. A callback of one replica may start another replica.
+    /// The ids of the `tracing` spans that this thread is in, innermost first. Spans can nest, because a callback of one replica may start
+    /// another replica.
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 

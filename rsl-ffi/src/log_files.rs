@@ -1,4 +1,5 @@
-//! Log files as legacy wrote them: `Logs/rsl_<program>_<n>.log`, 10 MiB each, the newest ten kept [API-109] [API-110].
+//! Writes the diagnostic log to files, as the legacy library does. The files are named `Logs/rsl_<program>_<n>.log`, and hold 10 MiB each.
+//! The newest ten are kept [API-109] [API-110].
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -17,14 +18,14 @@ use crate::standard::error_line;
 const MAX_FILE: u64 = 10 << 20;
 /// How many files are kept.
 const KEPT: usize = 10;
-/// How long an entry may wait in memory.
+/// The longest time that an entry may stay in the buffer before it is written to the file.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// The delay before retrying to create a new log file. Meanwhile, entries are appended to the full file.
 const RETRY_FILE: Duration = Duration::from_secs(1);
 /// The maximum size of the `Name="Value"` pairs in an entry, in bytes. `MAX_ENTRY` limits the whole entry.
 const MAX_TEXT: usize = 1023;
 const MAX_ENTRY: usize = 8 << 10;
-/// 1601-01-01 to 1970-01-01 in units of 100 ns.
+/// The time from 1601-01-01, the epoch of the Windows `FILETIME`, to 1970-01-01, in units of 100 ns.
 const FILETIME_OFFSET: i64 = 116_444_736_000_000_000;
 
 /// The log files of a process.
@@ -32,13 +33,13 @@ pub(crate) struct LogFiles {
     directory: PathBuf,
     prefix: String,
     number: u64,
-    /// `None` until the disk has had room for a file.
+    /// The current log file. `None` as long as a full disk has prevented its creation.
     file: Option<BufWriter<File>>,
     size: u64,
     flushed: Instant,
     /// How many entries were lost since the last entry that could be written [HARD-581].
     lost: u64,
-    /// After a new file could not be created: the earliest time to try again.
+    /// The earliest time for another attempt to create a new log file, if the last attempt has failed.
     retry: Option<Instant>,
 }
 
@@ -209,7 +210,7 @@ impl Line {
     }
 }
 
-/// An entry as one line.
+/// Formats a diagnostic log entry as one line.
 fn text(entry: &Entry) -> String {
     let letter = match entry.level {
         LEVEL_STATUS => 's',
@@ -244,7 +245,7 @@ fn text(entry: &Entry) -> String {
     line
 }
 
-/// At most `max` bytes of a text.
+/// Truncates `text` to at most `max` bytes, at a character boundary.
 fn cut(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }

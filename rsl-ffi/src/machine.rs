@@ -1,4 +1,4 @@
-//! A machine: one replica behind a handle, and the list of all that exist.
+//! Defines the machine, which runs one replica behind a C handle, and the list of all machines in the process.
 
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ pub(crate) struct Context(pub(crate) *mut c_void);
 
 // SAFETY: the pointer is never dereferenced here; the application promised that its callbacks may run on any thread.
 unsafe impl Send for Context {}
-// SAFETY: as above.
+// SAFETY: the library never dereferences the pointer, and the application guarantees that its callbacks may run on any thread.
 unsafe impl Sync for Context {}
 
 /// The state of a machine. It is shared by the machine's handle, the replica's threads and the global list of machines.
@@ -45,7 +45,7 @@ pub(crate) struct Machine {
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
     pub(crate) changed: Condvar,
-    /// The address of the machine's handle, for the exit policy.
+    /// The address of the machine's handle. It identifies the machine to the exit policy, which decides whether the process may end.
     pub(crate) handle: AtomicUsize,
     /// The application gets no more callbacks until the machine is started again.
     pub(crate) muted: AtomicBool,
@@ -56,18 +56,18 @@ pub(crate) struct Machine {
 /// Where a machine is in its life cycle. A machine may go through the cycle more than once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Life {
-    /// Nothing runs: new, failed to start, or ended.
+    /// The machine is not running: it is new, has failed to start, or has stopped.
     Idle,
     /// `initialize` is under way.
     Starting,
     /// The replica runs.
     Running {
-        /// The application makes the threads: an unload does not end the process [API-55].
+        /// True if the application creates the callback threads. Unloading the machine then does not end the process [API-55].
         own_threads: bool,
-        /// The caller that ends the machine wants the process to continue.
+        /// Whether the caller that stops the machine has asked to keep the process running.
         keep_process: bool,
     },
-    /// The replica has ended; the exit policy is being asked.
+    /// The replica has stopped, and the exit policy is deciding whether the process ends.
     Ending,
 }
 
@@ -95,7 +95,7 @@ impl Machine {
         machine
     }
 
-    /// Every machine there is [HARD-543] [HARD-548].
+    /// Returns all machines of this process [HARD-543] [HARD-548].
     pub(crate) fn all() -> Vec<Arc<Machine>> {
         ALL.lock().iter().filter_map(Weak::upgrade).collect()
     }
@@ -135,7 +135,7 @@ impl Machine {
         }
     }
 
-    /// Waits until the machine is idle.
+    /// Waits until the machine has stopped, or until `limit` has passed.
     pub(crate) fn wait_until_idle(&self, limit: Option<Duration>) {
         let runs = |life: &mut Life| matches!(*life, Life::Running { .. } | Life::Ending);
         match limit {
@@ -144,12 +144,12 @@ impl Machine {
         }
     }
 
-    /// Calls the replica, if there is one.
+    /// Calls `call` with the machine's replica. Returns `None` if the machine has no replica.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&Replica) -> T) -> Option<T> {
         self.replica.load().as_deref().map(call)
     }
 
-    /// Calls the replica, or fails with RSL_E_STATE.
+    /// Calls `call` with the machine's replica. Fails with `RSL_E_STATE` if the machine has no replica.
     pub(crate) fn require<T>(&self, call: impl FnOnce(&Replica) -> T) -> Result<T, Fail> {
         self.with(call).ok_or_else(|| Fail::new(RSL_E_STATE, "the machine is not initialised"))
     }

@@ -49,7 +49,8 @@ pub unsafe extern "C" fn rsl_member_set_node(set: *const rsl_member_set, index: 
     })
 }
 
-/// Returns the cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may be NULL.
+/// Returns the configuration cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may
+/// be NULL.
 ///
 /// # Safety
 /// `set` is NULL or a handle; `len_or_null` can be written unless it is NULL.
@@ -66,7 +67,7 @@ pub unsafe extern "C" fn rsl_member_set_cookie(
     })
 }
 
-/// Releases a set. NULL is allowed.
+/// Frees a list of members that the library has returned. NULL is allowed.
 ///
 /// # Safety
 /// `set` is NULL or a handle that nobody uses any more.

@@ -12,7 +12,7 @@ use crate::process::copy_text;
 
 static SERVER: Mutex<Option<Server>> = Mutex::new(None);
 
-/// Ends the server, if there is one, and joins its thread [API-55].
+/// Stops the metrics server, if there is one, and joins its thread [API-55].
 pub(crate) fn stop() {
     drop(SERVER.lock().take());
 }

@@ -1,11 +1,12 @@
-//! Converts paths from the application. They may contain backslashes on any platform, and may have any encoding except on Windows.
+//! Converts paths from the application. They may contain backslashes on any platform. They must be UTF-8 on Windows, and may have any
+//! encoding elsewhere.
 
 use std::ffi::{CStr, CString, c_char};
 use std::path::{Path, PathBuf};
 
 use crate::guard::Fail;
 
-/// The bytes of a string.
+/// Borrows the bytes of a C string. Fails for NULL.
 ///
 /// # Safety
 /// `pointer` is NULL or points at a NUL-terminated string that is valid during `'a`.
@@ -26,7 +27,7 @@ pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
     from_bytes(unsafe { string(pointer) }?)
 }
 
-/// A path that may be missing.
+/// Converts a C string to a path, or returns `None` for NULL.
 ///
 /// # Safety
 /// As [`string`].
@@ -38,8 +39,8 @@ pub(crate) unsafe fn path_or_null(pointer: *const c_char) -> Result<Option<PathB
     unsafe { path(pointer) }.map(Some)
 }
 
-/// The working directory. The legacy library uses it as a `printf` format, so services write `%%` for a percent sign.
-/// An existing directory that really has `%%` in its name is still found [HARD-516].
+/// Converts the path of the working directory. The legacy library uses that path as a `printf` format, so services write `%%` for a percent
+/// sign. An existing directory that really has `%%` in its name is still found [HARD-516].
 ///
 /// # Safety
 /// As [`string`].
@@ -60,7 +61,7 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
 }
 
 /// Converts a path, and treats backslashes as separators. If a prefix of the path exists on disk with literal backslashes, that prefix is
-/// kept unchanged. Otherwise, a replica with a backslash in its directory name would start empty in another directory.
+/// kept unchanged. Without this exception, a replica with a backslash in its directory name would start empty in another directory.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
 fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
@@ -87,7 +88,7 @@ pub(crate) fn c_path(path: &Path) -> CString {
     CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default()
 }
 
-/// Whether two paths mean one file.
+/// Whether two paths refer to the same file.
 pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     let same = || Some(one.canonicalize().ok()? == other.canonicalize().ok()?);
     one == other || same().unwrap_or(false)

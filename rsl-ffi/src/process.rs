@@ -33,7 +33,7 @@ pub(crate) static LISTEN_ON_ALL: AtomicBool = AtomicBool::new(false);
 
 static EXIT_POLICY: RwLock<ExitPolicy> = RwLock::new(ExitPolicy { policy: None });
 
-/// The application's function that is asked before the process ends.
+/// The application's callback that decides whether the library may end the process.
 #[derive(Clone, Copy)]
 pub(crate) struct ExitPolicy {
     pub(crate) policy: Option<rsl_exit_policy>,
@@ -41,7 +41,7 @@ pub(crate) struct ExitPolicy {
 
 // SAFETY: the function and its context may be used from any thread, as `rsl_set_exit_policy` demands.
 unsafe impl Send for ExitPolicy {}
-// SAFETY: as above.
+// SAFETY: `rsl_set_exit_policy` requires that the function and its context can be used from any thread.
 unsafe impl Sync for ExitPolicy {}
 
 pub(crate) fn exit_policy() -> ExitPolicy {
@@ -49,7 +49,7 @@ pub(crate) fn exit_policy() -> ExitPolicy {
 }
 
 impl ExitPolicy {
-    /// Asks the policy. A result other than zero means that the application does not want the process to end.
+    /// Calls the application's `on_exit` callback. A result other than zero means that the application does not want the process to end.
     pub(crate) fn ask(self, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32 {
         let policy = crate::domains::policy_of(machine).unwrap_or(self).policy;
         let Some((policy, on_exit)) = policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
@@ -62,16 +62,16 @@ impl ExitPolicy {
     }
 }
 
-/// The version of this interface: major << 16 | minor. A caller refuses to run when the major differs from the one it was
-/// compiled with, or the minor is lower.
+/// Returns the ABI version of the library, as `major << 16 | minor`. A caller should compare it with the version that the caller was
+/// compiled for, and refuse to run if the library's major version differs or its minor version is lower.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_abi_version() -> u32 {
     RSL_ABI_MAJOR << 16 | RSL_ABI_MINOR
 }
 
-/// Sizes of the structs, for tests of callers: 0 rsl_node, 1 rsl_member_view, 2 rsl_config, 3 rsl_health, 4 rsl_stats,
-/// 5 rsl_callbacks, 6 rsl_spawn, 7 rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10 rsl_engine_status,
-/// 11 rsl_log_file; otherwise 0.
+/// Returns the size of a struct, so that callers can test their own definitions. `which` selects the struct: 0 rsl_node, 1 rsl_member_view,
+/// 2 rsl_config, 3 rsl_health, 4 rsl_stats, 5 rsl_callbacks, 6 rsl_spawn, 7 rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10
+/// rsl_engine_status, 11 rsl_log_file. For any other value, the result is 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_struct_size(which: i32) -> u64 {
     let sizes = [
@@ -91,7 +91,7 @@ pub extern "C" fn rsl_struct_size(which: i32) -> u64 {
     usize::try_from(which).ok().and_then(|which| sizes.get(which)).map_or(0, |size| *size as u64)
 }
 
-/// Fills in the legacy defaults; working_dir becomes NULL. struct_size is set by the caller.
+/// Fills `config` with the legacy defaults, and sets `working_dir` to NULL. The caller must set `struct_size` first.
 ///
 /// # Safety
 /// `config` is valid for as many bytes as its `struct_size` says.
@@ -103,8 +103,8 @@ pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_sta
     })
 }
 
-/// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it; log entries go to
-/// standard error then. The strings in params are copied; the functions stay in use.
+/// Installs logging and notifications. A later call replaces the settings. The call is optional: without it, the diagnostic log goes to
+/// standard error. The library copies the strings in `params`, and keeps the function pointers.
 ///
 /// Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
 ///
@@ -131,7 +131,7 @@ pub extern "C" fn rsl_notify_warnings(yes: i32) {
     });
 }
 
-/// Stops logging, and discards all entries until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
+/// Turns the diagnostic log off until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
 /// When called from a log, notify or exit-policy callback, it only logs an error.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_shutdown() {
@@ -185,7 +185,8 @@ pub extern "C" fn rsl_tick_count_us() -> u64 {
     u64::try_from((*uptime + at.elapsed()).as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The 64-bit checksum of messages, log records and checkpoints; 0 if data is NULL and len is not 0.
+/// Computes the 64-bit checksum of `data`, with the algorithm that protects messages, log entries and checkpoints. Returns 0 if data is
+/// NULL and len is not 0.
 ///
 /// # Safety
 /// `data` is valid for `len` bytes.
@@ -272,7 +273,7 @@ pub unsafe extern "C" fn rsl_resolve_node(node: *mut rsl_node) -> rsl_status {
 
 /// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
 /// thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the first of these certificates that is available locally with its
-/// private key. NULL, NULL turns TLS off, unless subjects are set.
+/// private key. Passing NULL for both thumbprints turns TLS off, unless accepted certificate subjects are configured.
 ///
 /// RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay in force; if there are none,
 /// every connection is refused and no machine starts until a call succeeds.
@@ -288,14 +289,14 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
 ) -> rsl_status {
     // Pass invalid UTF-8 on as a malformed thumbprint. Rejecting the argument here could leave the connections unencrypted.
     guard!(status, [a = any_text_or_null(a_or_null), b = any_text_or_null(b_or_null)] {
-        // An empty entry of a configuration file sets no thumbprint [HARD-704].
+        // Treat an empty string, such as a blank entry in a configuration file, as no thumbprint [HARD-704].
         let [a, b] = [a.as_deref(), b.as_deref()].map(|text| text.filter(|text| !text.is_empty()));
         Tls::process().set_thumbprints(a, b, validate_chain != 0, check_revocation != 0).map_err(refused)
     })
 }
 
-/// Accepts peers by the subject and the issuer of their certificate. Each parents argument lists the thumbprints of the allowed issuers,
-/// separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
+/// Accepts peers by the subject and the issuer of their certificate. For each subject, a `parents` argument lists the thumbprints of the
+/// allowed issuers, separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
 /// rsl_tls_set_thumbprints are accepted too. The result codes are the same as for rsl_tls_set_thumbprints.
 ///
 /// # Safety
@@ -327,7 +328,7 @@ fn with_issuers<'a>(subject: Option<&'a str>, issuers: Option<&'a str>) -> Optio
 }
 
 /// Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment variable RSL_TLS_CERTS, or else
-/// /etc/rsl/certs. RSL_E_TLS when TLS is on and the source has no suitable certificate.
+/// /etc/rsl/certs. Returns `RSL_E_TLS` if TLS is on and the source has no suitable certificate.
 ///
 /// # Safety
 /// `source` is a string.

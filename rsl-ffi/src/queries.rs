@@ -27,8 +27,8 @@ pub unsafe extern "C" fn rsl_machine_current_sequence(machine: *const rsl_machin
 /// The length of the id of a set in bytes.
 pub const RSL_SET_ID_SIZE: usize = 16;
 
-/// Writes the id of the set to set_id. It is all zeroes before initialize, in a replay, and until the members have agreed on one.
-/// Every callback may call it, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
+/// Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the members have agreed on one. Every
+/// callback may call this function, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
 ///
 /// # Safety
 /// `machine` is a handle; RSL_SET_ID_SIZE bytes can be written at `set_id`.
@@ -52,7 +52,7 @@ pub unsafe extern "C" fn rsl_machine_highest_passed_sequence(machine: *const rsl
     })
 }
 
-/// Returns 1 if the machine is a stable primary or a stable secondary. Waits for nothing.
+/// Returns 1 if the machine is a stable primary or a stable secondary. It never blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -63,7 +63,7 @@ pub unsafe extern "C" fn rsl_machine_is_stable(machine: *const rsl_machine) -> i
     })
 }
 
-/// Returns 1 if a chosen decree waits for execution or is being executed. Waits for nothing.
+/// Returns 1 if a committed decree is waiting for execution or is being executed. It never blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -114,14 +114,14 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
     })
 }
 
-/// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the
-/// primary itself. Any other machine reports no members. The caller sets struct_size of the first element; it is the distance
+/// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the primary
+/// itself. Any other machine reports no members. The caller sets `struct_size` in the first element, and that size is used as the distance
 /// between the elements. *count always gets the number of members.
 ///
 /// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
 ///
 /// # Safety
-/// `machine` is a handle; `array` is valid for `cap` elements of its size; `count` can be written.
+/// `machine` is a handle; `array` is valid for `cap` elements of `struct_size` bytes each; `count` can be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_replicas_health(
     machine: *mut rsl_machine,
@@ -188,7 +188,7 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
     })
 }
 
-/// The state of the machine's consensus. Not part of the legacy API.
+/// Fills `out` with the state of the consensus protocol at this machine. This function is not part of the legacy API.
 ///
 /// # Safety
 /// `machine` is a handle; `out` is valid for as many bytes as its `struct_size` says.

@@ -12,8 +12,9 @@ use crate::guard::Fail;
 use crate::machine::{Context, Life, Machine, rsl_machine};
 use crate::queries::RSL_SET_ID_SIZE;
 
-/// Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
-/// of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
+/// Changes a setting by name, for example "election_delay" to "3 s". docs/SETTINGS.md lists the names. The value applies to every later
+/// `rsl_machine_initialize` of this machine, and overrides the value in `rsl_config`. An environment variable such as `RSL_ELECTION_DELAY`
+/// overrides both.
 ///
 /// Errors: RSL_E_CONFIG when no setting has the name, or the value does not suit it.
 ///
@@ -76,11 +77,12 @@ pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> 
 /// switches back to a state in memory. All members of a set must use the same mode. The application stores a decree's requests and
 /// rsl_machine_current_sequence in one transaction, and commits it in after_execute. The callbacks change as follows:
 ///
-/// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
-///   when the state is ahead of the log.
+/// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails when the state
+///   is ahead of the log.
 /// - try_save_state is called only for a member that needs the whole state, and for a backup.
-/// - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
-///   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
+/// - load_state with a reader replaces the state. It may also be called while the machine runs, on the thread that executes requests.
+///   Unless the whole load is one transaction, first store `UINT64_MAX` ("half loaded") as the sequence number. In either case, store the
+///   result of `rsl_reader_sequence` last.
 ///
 /// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 ///
@@ -99,13 +101,13 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     })
 }
 
-/// As rsl_make_durable_fn. It also fills set_id with the id that is stored with the sequence number. The RSL_SET_ID_SIZE bytes of set_id
-/// are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
+/// As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored together with the sequence number.
+/// The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
 pub type rsl_make_durable_with_id_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, set_id: *mut u8) -> u64>;
 
-/// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a sequence
-/// number, in the same transaction. A start then fails when the state belongs to another set. If both functions are called, the later call
-/// wins.
+/// Like `rsl_machine_set_state_on_disk`, but the application also stores the id of the set, from `rsl_machine_get_set_id`. It must write
+/// that id in every transaction that stores a sequence number. A start then fails when the state belongs to another set. If both functions
+/// are called, the later call wins.
 ///
 /// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
 ///
@@ -130,13 +132,14 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// Calls the function, and returns the position that it reports.
+    /// Calls the application's function that makes its state durable, and returns the stored position that the function reports.
     ///
     /// # Safety
     /// The machine is starting or running, and the application still takes callbacks.
     pub(crate) unsafe fn make_durable(self) -> StoredPosition {
         let mut set = [0; RSL_SET_ID_SIZE];
-        // SAFETY: the application promised that the function is callable with its context now; `set` has the size that it expects.
+        // SAFETY: the application promised that the function is callable with its context now; `set` has the size that the function
+        // expects.
         let sequence = unsafe {
             match self {
                 Store::WithoutId(function, ctx) => function(ctx.0),
@@ -155,7 +158,8 @@ fn set_store(machine: &Machine, store: Option<Store>) -> Result<(), Fail> {
     Ok(())
 }
 
-/// Adds the settings of the machine and of the environment, and opens the hardware that they name.
+/// Adds the machine's settings and the environment's settings to `setup`. Also sets up persistent memory and RDMA, if the settings ask for
+/// them.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
     // rsl_config does not say which values the application has set, so a value counts as set if it differs from the legacy
     // default.
@@ -170,8 +174,8 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
     if setup.reloads_by_default() {
-        // If `LoadState` assumes a fresh object, the members diverge silently. This warning is the only sign of that risk
-        // [CABI-55].
+        // With these defaults, `LoadState` may be called again on a state that is in use. If it assumes a fresh object, the members diverge
+        // silently. This warning is the only sign of that risk [CABI-55].
         crate::log::warn_and_notify(
             "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
              If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",

@@ -7,7 +7,7 @@ use crate::types::{
     rsl_stats,
 };
 
-/// A struct whose first field, `struct_size`, holds the size with which the caller was compiled.
+/// A struct whose first field, `struct_size`, holds the size of the struct in the header that the caller was compiled with.
 ///
 /// # Safety
 /// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding that is read, and no
@@ -42,7 +42,8 @@ unsafe impl Sized32 for rsl_exit_policy {
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for crate::callbacks::rsl_callbacks {}
 
-/// No struct will ever be larger. The limit keeps a garbage size from being used for a read.
+/// The largest `struct_size` that is accepted. No struct will ever be larger, and the limit keeps a garbage size from being used for a
+/// read.
 const MOST: usize = 64 * 1024;
 
 fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
@@ -57,8 +58,8 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     Ok(size)
 }
 
-/// Reads a struct of the caller's size. Fields that the caller's struct lacks are zero, and bytes beyond the known
-/// fields must be zero.
+/// Reads a struct whose size the caller has given in `struct_size`. Fields that the caller's struct lacks are zero, and bytes beyond the
+/// known fields must be zero.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
@@ -85,7 +86,7 @@ pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     Ok(value)
 }
 
-/// As [`sized`], for a struct that may be missing.
+/// Reads the caller's struct as [`sized`] does, but returns `None` for NULL.
 ///
 /// # Safety
 /// As [`sized`].
@@ -119,14 +120,14 @@ impl<T: Sized32> OutSized<T> {
 
     /// Writes as much of `value` as fits into the caller's struct, and leaves `struct_size` unchanged.
     pub(crate) fn set(&self, value: &T) {
-        // SAFETY: one element is valid as the caller of `out_sized` promised.
+        // SAFETY: the caller of `out_sized` guarantees that the pointer is valid for one element.
         unsafe { self.set_at(0, value) }
     }
 
     /// Writes an element of an array.
     ///
     /// # Safety
-    /// The array has more than `index` elements of the caller's size.
+    /// The array has more than `index` elements, each of `self.size` bytes (the caller's `struct_size`).
     pub(crate) unsafe fn set_at(&self, index: usize, value: &T) {
         let size = self.size.min(size_of::<T>());
         // SAFETY: the element lies within the array, as the caller promises; the source has at least `size` bytes.

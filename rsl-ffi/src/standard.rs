@@ -1,14 +1,14 @@
-//! Standard output and standard error, which belong to the application. Writing there never ends the process [HARD-581].
+//! Writes to the application's standard output and standard error in a way that never ends the process [HARD-581].
 //!
-//! `println!` and `eprintln!` panic if the disk is full or the reader is gone. The application may also have kept the
-//! default action for SIGPIPE, so that a write to a pipe without a reader kills the process.
+//! `println!` and `eprintln!` panic if the disk is full or the reader is gone. The application may also have kept the default action for
+//! SIGPIPE, so that a write to a pipe without a reader kills the process.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rsl_core::types::Escaped;
 
-/// Lines for standard error that could not be written.
+/// The number of lines that could not be written to standard error.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
 /// Writes a line to standard error. `lost` is the number of lines that were dropped before it. Lines that cannot be
@@ -29,7 +29,7 @@ pub(crate) fn error_line(text: &str, lost: u64) {
 
 /// Writes a line to standard output, if it can be written.
 pub(crate) fn output_line(text: &str) {
-    // A failure is ignored: the line is only a convenience, and the log has it too.
+    // A failed write is ignored, because the same message is also in the diagnostic log.
     let _ = without_signal(|| {
         let mut out = io::stdout().lock();
         out.write_all(format!("{}\n", Escaped(text)).as_bytes())?;
@@ -37,7 +37,7 @@ pub(crate) fn output_line(text: &str) {
     });
 }
 
-/// Writes without SIGPIPE.
+/// Calls `write`. Windows has no SIGPIPE, so no signal needs to be blocked.
 #[cfg(windows)]
 fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     write()
@@ -65,7 +65,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         // SAFETY: the signal set is initialized. It contains the pending signal, so `sigwait` returns at once.
         unsafe { libc::sigwait(&raw const pipe, &raw mut signal) };
     }
-    // SAFETY: the mask is the one that the thread had.
+    // SAFETY: `old` is the thread's previous signal mask.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &raw const old, std::ptr::null_mut()) };
     result
 }
@@ -74,7 +74,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
 #[cfg(unix)]
 fn is_pending() -> bool {
     let mut pending = std::mem::MaybeUninit::uninit();
-    // SAFETY: `sigpending` fills in the set, which is read after success only.
+    // SAFETY: `sigpending` initializes `pending`, which is read only if that call succeeds.
     unsafe {
         libc::sigpending(pending.as_mut_ptr()) == 0 && libc::sigismember(pending.as_ptr(), libc::SIGPIPE) == 1
     }

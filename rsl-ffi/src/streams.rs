@@ -1,4 +1,4 @@
-//! Checkpoint streams: the application's part of a checkpoint, to be read and to be written.
+//! The streams through which the application reads and writes its state in a checkpoint.
 
 use std::collections::VecDeque;
 use std::ffi::{CString, c_char, c_void};
@@ -29,10 +29,10 @@ pub struct rsl_writer {
 
 /// Longest file name in bytes [API-39].
 const MAX_PATH: usize = 65_534;
-/// The legacy library reads a checkpoint without blocks in aligned windows of this size.
+/// If a checkpoint file is not divided into blocks, the legacy library reads it in aligned chunks of this size.
 const WINDOW: u64 = 4 << 20;
-/// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison, the legacy library
-/// keeps one block, or four windows plus a buffer for a read that spans two windows.
+/// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison, the legacy library keeps one
+/// block, or four windows of `WINDOW` bytes plus a buffer for a read that spans two windows.
 const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
@@ -89,8 +89,9 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// Whether a read of `want` bytes fails because the state ends. In a file without blocks, a read of zero bytes always works, and a
-    /// caller that does not ask for the byte count gets all or nothing [API-34].
+    /// Whether a read of `want` bytes fails because too little of the state remains. Two special rules apply to a file without blocks. A
+    /// read of zero bytes always succeeds. If the caller does not ask for the byte count (`takes_count` is false), all `want` bytes must be
+    /// available [API-34].
     fn ends_before(&self, want: u64, takes_count: bool) -> bool {
         let needed = match self.block_len {
             Some(_) => 1,
@@ -107,7 +108,7 @@ impl<'a> Reader<'a> {
         let wanted = self.position.saturating_add(want);
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
-            // The piece starts at a multiple of 64, so that each byte has the same alignment in memory as its offset in the state.
+            // The buffered range starts at a multiple of 64, so that each byte has the same alignment in memory as its offset in the state.
             None => {
                 let in_file = self.header_len + wanted.min(self.size);
                 position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
@@ -160,8 +161,8 @@ impl<'a> Reader<'a> {
     fn seek(&mut self, offset: u64) -> rsl_win32 {
         let from = self.position;
         let target = offset.min(self.size);
-        // Stop using the buffered piece if the old or the new position is outside it. A later read then gets the file's bytes
-        // again, not what the application wrote into the buffer.
+        // Stop using the buffered range if the old or the new position is outside it. A later read then gets the file's bytes again, not
+        // what the application wrote into the buffer.
         self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
         self.position = target;
         // Verify the block at the new position now, because the next read needs it.
@@ -173,8 +174,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Stores the Win32 code of a stream function in `result`. It returns a `Result` because the surrounding guard can fail on invalid
-/// arguments.
+/// Stores the Win32 code of a stream function in `result`. It always returns `Ok`, because the body of `guard!` must return a `Result`.
 fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
     *result = code;
     Ok(())
@@ -243,7 +243,7 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
 /// end of a block or after 4 MiB, so call again for the rest. Pointers into the five most recent blocks stay valid until the reader is
 /// released. In a file without blocks, pieces of about 4 MiB count as blocks.
 ///
-/// got may be NULL. A file without blocks then returns either all want bytes or ERROR_HANDLE_EOF.
+/// If `got` is NULL, a read from a file without blocks returns either all want bytes or ERROR_HANDLE_EOF.
 ///
 /// Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is unchanged.
 ///
@@ -279,7 +279,7 @@ pub unsafe extern "C" fn rsl_reader_data_pointer(
     })
 }
 
-/// Copies up to want bytes of state; otherwise as rsl_reader_data_pointer.
+/// Copies up to `want` bytes of the state to the buffer `into`. In all other respects, it behaves like `rsl_reader_data_pointer`.
 ///
 /// # Safety
 /// `reader` is a handle; `into` is valid for `want` bytes; `got_or_null` can be written unless it is NULL.
@@ -374,7 +374,7 @@ pub unsafe extern "C" fn rsl_reader_path(reader: *const rsl_reader) -> *const c_
 enum Sink<'a> {
     /// The writer that the library passes to `try_save_state`.
     State(&'a mut dyn Write),
-    /// A new checkpoint file, modelled on an existing one.
+    /// A new checkpoint file whose header is copied from an existing checkpoint.
     File(Box<CheckpointRewrite>),
 }
 
@@ -417,7 +417,7 @@ impl<'a> Writer<'a> {
 /// Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from the reader `like`, which must
 /// come from rsl_reader_open. The file becomes a valid checkpoint only after rsl_writer_finish. Release the writer with rsl_writer_free.
 ///
-/// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
+/// Errors: `ERROR_ACCESS_DENIED` for a reader from `load_state`, `ERROR_SHARING_VIOLATION` if `path` is the reader's own file.
 ///
 /// # Safety
 /// `like` is a handle; `path` is a string; `out` can be written.
@@ -446,7 +446,8 @@ pub unsafe extern "C" fn rsl_writer_create_like(
     })
 }
 
-/// Appends state, in pieces of any size. After an error the checkpoint fails. ERROR_INVALID_HANDLE after close.
+/// Appends any number of bytes of the application's state to the checkpoint. After an error, the whole checkpoint fails. Returns
+/// `ERROR_INVALID_HANDLE` if the writer is closed.
 ///
 /// # Safety
 /// `writer` is a handle; `data` is valid for `len` bytes.
@@ -488,8 +489,8 @@ pub unsafe extern "C" fn rsl_writer_abandon(writer: *mut rsl_writer) -> rsl_win3
     })
 }
 
-/// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. path must be the same as in that
-/// call. After an error the file is gone.
+/// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must be the path that the writer was
+/// created with. After an error, the file is removed.
 ///
 /// # Safety
 /// `writer` is a handle; `path` is a string.
@@ -509,8 +510,8 @@ pub unsafe extern "C" fn rsl_writer_finish(writer: *mut rsl_writer, path: *const
     })
 }
 
-/// Releases a writer of rsl_writer_create_like. Never pass a writer from try_save_state. Without rsl_writer_finish its file is deleted.
-/// NULL is allowed.
+/// Releases a writer that `rsl_writer_create_like` has created. The writer's file is deleted unless `rsl_writer_finish` was called. Never
+/// pass a writer from `try_save_state`. NULL is allowed.
 ///
 /// # Safety
 /// `writer` is NULL or such a writer that nobody uses any more.

@@ -1,4 +1,4 @@
-//! What the C ABI needs from the system, and the standard library does not offer.
+//! Operating system facilities that the C ABI needs and the standard library does not offer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -48,7 +48,7 @@ pub(crate) fn keep_descriptors_from_children() {
 #[cfg(windows)]
 pub(crate) const fn keep_descriptors_from_children() {}
 
-/// The stack size of the standard library's threads.
+/// The minimum stack size for threads that run callbacks. It equals the default of Rust's standard library.
 const LEAST_STACK: usize = 2 << 20;
 
 /// The stack size for threads that run callbacks. As in the legacy library, it is the default of the process [API-51].
@@ -105,8 +105,8 @@ pub(crate) fn uptime() -> std::time::Duration {
     })
 }
 
-/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run while its
-/// threads still run. The C streams are flushed first.
+/// Ends the process as `ExitProcess` does on Windows. Exit handlers and static destructors are skipped, because the program's other threads
+/// are still running. The C streams are flushed first.
 #[cfg(unix)]
 pub(crate) fn exit_process(code: i32) -> ! {
     /// The time limit for flushing the C streams. The flush can hang, because a thread that waits for input holds the lock of

@@ -1,26 +1,26 @@
-//! The structs that cross the boundary. Layouts are frozen: fields are only ever added at the end of those that start
-//! with `struct_size`.
+//! The structs that are passed between C and Rust. Their layouts are frozen, except that a struct that starts with `struct_size` may gain
+//! fields at its end.
 
 use std::ffi::{c_char, c_void};
 
 use crate::machine::rsl_machine;
 
-/// Bytes of a member id, with its NUL.
+/// The size of the buffer for a member id, in bytes, including the terminating NUL.
 pub const RSL_MEMBER_ID_SIZE: usize = 64;
-/// Bytes of a host name, with its NUL.
+/// The size of the buffer for a host name, in bytes, including the terminating NUL.
 pub const RSL_HOST_NAME_SIZE: usize = 256;
 /// The maximum size of a member set's cookie, in bytes.
 pub const RSL_MAX_MEMBER_SET_COOKIE: u32 = 8192;
 
-/// A member: 336 bytes, the layout of the legacy RSLNode. Never grows.
+/// The id and the address of a member. The struct has the 336-byte layout of the legacy `RSLNode`, and will never gain fields.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_node {
-    /// NUL-terminated, at most 63 bytes.
+    /// The id of the member, as a NUL-terminated string of at most 63 bytes.
     pub member_id: [c_char; RSL_MEMBER_ID_SIZE],
-    /// NUL-terminated; looked up when `ip` is 0.
+    /// The NUL-terminated host name. It is resolved if `ip` is 0.
     pub host_name: [c_char; RSL_HOST_NAME_SIZE],
-    /// IPv4 address in network byte order; 0 = by host name.
+    /// The IPv4 address in network byte order, or 0 to resolve `host_name` instead.
     pub ip: u32,
     /// Packet port, host byte order.
     pub rsl_port: u16,
@@ -34,19 +34,19 @@ pub struct rsl_node {
     pub priority: u32,
 }
 
-/// A member set as input, borrowed for the call.
+/// A list of members that the caller passes to the library. The library borrows it only for the duration of the call.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_member_view {
     /// sizeof(rsl_member_view).
     pub struct_size: u32,
-    /// Bytes of the cookie, at most RSL_MAX_MEMBER_SET_COOKIE.
+    /// The length of the configuration cookie in bytes, at most `RSL_MAX_MEMBER_SET_COOKIE`.
     pub cookie_len: u32,
     /// The members; NULL when there are none.
     pub nodes: *const rsl_node,
     /// The number of members.
     pub node_count: usize,
-    /// Opaque bytes that travel with the set; NULL when there are none.
+    /// The configuration cookie: opaque bytes that are stored with the list of members. NULL if there are none.
     pub cookie: *const c_void,
 }
 
@@ -54,29 +54,30 @@ pub struct rsl_member_view {
 pub const RSL_CFG_PROMOTE_WHILE_CATCHING_UP: u32 = 0x1;
 /// Keep the data in a sub-directory of working_dir named like the member id.
 pub const RSL_CFG_MEMBER_ID_IN_WORKING_DIR: u32 = 0x2;
-/// Has no effect: reads are not overlapped.
+/// This flag has no effect, because the library does not use overlapped (asynchronous) disk reads.
 pub const RSL_CFG_CANCEL_DISK_IO: u32 = 0x4;
 /// Use the flag of rsl_machine_set_accept_messages instead of the callback accept_message.
 pub const RSL_CFG_GLOBAL_ACCEPT_FLAG: u32 = 0x8;
 /// Prevents other members from bootstrapping this replica with a Bootstrap message.
 pub const RSL_CFG_NO_REMOTE_BOOTSTRAP: u32 = 0x10;
-/// After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
-/// aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI 1.1.
+/// After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead of requiring a restart of the
+/// process. It aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI
+/// 1.1.
 pub const RSL_CFG_RELOAD_IN_PLACE: u32 = 0x20;
 /// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
 pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 
-/// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because the
-/// legacy library fails on the zeroes that a killed process leaves. After a power failure, the machine must be started with this
-/// flag again. Since ABI 1.2.
+/// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because a killed process
+/// leaves zeroes in its log. A legacy replica that takes over that log sends them to members that are catching up, which then fail. After a
+/// power failure, the machine must be started with this flag again. Since ABI 1.2.
 pub const RSL_CFG_ZEROED_LOG: u32 = 0x80;
 
 /// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only after it has heard from all
 /// other members and has caught up with them. Since ABI 1.7.
 pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 
-/// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
-/// back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
+/// Lets the primary have several log entries in flight, as soon as all members support protocol version 7. This cannot be undone: legacy
+/// members and earlier releases can then neither participate nor read the log. Since ABI 1.7.
 pub const RSL_CFG_PIPELINING: u32 = 0x200;
 /// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. This is for processes
 /// with hundreds of machines. Callbacks keep their order and mutual exclusion, and a callback that blocks delays no other machine.
@@ -92,11 +93,11 @@ pub(crate) const RSL_CFG_ALL: u32 = 0x7ff;
 pub struct rsl_config {
     /// sizeof(rsl_config).
     pub struct_size: u32,
-    /// RSL_CFG_*.
+    /// A combination of `RSL_CFG_*` flags.
     pub flags: u32,
     /// After accepting another member's ballot, the machine starts no election for this long. Seconds, 1..3600.
     pub new_leader_grace_period_sec: i64,
-    /// Longest pause between the decrees of an idle primary. Seconds, 1..3600.
+    /// The heartbeat interval: the longest time that an idle primary lets pass between two log entries. Seconds, 1..3600.
     pub heart_beat_interval_sec: i64,
     /// A secondary starts an election after this long without a message from the primary. Seconds, 1..3600.
     pub election_delay_sec: i64,
@@ -110,9 +111,9 @@ pub struct rsl_config {
     pub vote_retry_interval_sec: i64,
     /// The primary steps down if no majority accepts a vote within this time. Seconds, 1..3600.
     pub vote_max_outstanding_interval_sec: i64,
-    /// How often a primary looks for a checkpoint to copy. Seconds, 1..3600.
+    /// How often the primary asks the other members whether they have a checkpoint that it can copy. Seconds, 1..3600.
     pub cp_query_retry_interval_sec: i64,
-    /// Time between checkpoints; 0 = by log size only. Seconds.
+    /// The time between checkpoints, in seconds. With 0, only the size of the log makes a checkpoint due.
     pub max_checkpoint_interval_sec: i64,
     /// Interval for resending Join messages to a new configuration. Seconds, 1..3600.
     pub join_messages_interval_sec: i64,
@@ -128,15 +129,15 @@ pub struct rsl_config {
     pub max_votes_in_log: u32,
     /// Broadcasts skip a peer when this many packets are waiting for it. 1..2^31-1.
     pub max_outstanding_per_replica: u32,
-    /// Checkpoint files that are kept. 1..2^31-1.
+    /// The number of checkpoint files to keep. 1..2^31-1.
     pub max_checkpoints: u32,
-    /// A larger checkpoint raises an alert; 0 = off. GiB.
+    /// A checkpoint larger than this many GiB raises an alert. 0 disables the alert.
     pub max_checkpoint_size_gb: u32,
     /// An alert is raised if the free disk space cannot hold this many checkpoints; 0 = off.
     pub min_checkpoint_space_file_count: u32,
-    /// Log files that are kept. 1..2^31-1.
+    /// The number of log files to keep. 1..2^31-1.
     pub max_logs: u32,
-    /// Randomization of the log length. Percent, 0..100.
+    /// How much `max_log_len_mb` is varied at random. Percent, 0..100.
     pub log_len_randomize: u32,
     /// Randomization of the election delay. Percent, 0..100.
     pub election_randomize: u32,
@@ -146,14 +147,14 @@ pub struct rsl_config {
     pub in_memory_execution_queue_size_mb: u32,
     /// Threads for fast reads; 0 = one per logical processor. 0..100.
     pub num_reader_threads: u32,
-    /// Largest packet; the same on every member. MiB, 1..2^31-1.
+    /// The maximum packet size, which must be the same on every member. MiB, 1..2^31-1.
     pub max_message_size_mb: u32,
-    /// A larger packet raises an alert; 0 = off. MiB.
+    /// A packet larger than this many MiB raises an alert. 0 disables the alert.
     pub max_message_alert_size_mb: u32,
     /// The working directory; its parent has to exist.
     pub working_dir: *const c_char,
-    /// How many MiB of requests may wait; reads have the same limit. 0 means 1024, or a quarter of ulimit -v if that is less. Not a legacy
-    /// parameter.
+    /// The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a quarter of `ulimit -v` if that
+    /// is less. Not a legacy parameter.
     pub request_queue_limit_mb: u32,
     /// Padding; always 0.
     pub pad0: u32,
@@ -162,8 +163,8 @@ pub struct rsl_config {
     pub checkpoint_rate_mb: u32,
     /// Padding; always 0.
     pub pad1: u32,
-    /// A primary steps down when no majority has answered anything for this long, or its log has hung for as long; 0 = the
-    /// election delay. At most vote_max_outstanding_interval_sec. Seconds. Not a legacy parameter. Since ABI 1.3.
+    /// A primary steps down if it has not heard from a majority for this many seconds, or if a write to its log hangs for that long. 0
+    /// means the election delay. The limit is at most `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
     pub majority_timeout_sec: u32,
     /// Padding; always 0.
     pub pad2: u32,
@@ -180,15 +181,15 @@ pub struct rsl_config {
 pub struct rsl_health {
     /// sizeof(rsl_health).
     pub struct_size: u32,
-    /// 1 if this entry describes the queried machine itself. That entry comes last.
+    /// 1 if this struct describes the primary, which is the queried machine itself. In an array, the primary comes last.
     pub is_primary: u8,
     /// 1 if the member is connected, as far as the primary knows.
     pub connected: u8,
-    /// 1 = the address is not known.
+    /// 1 if the member's address is not known.
     pub needs_resolve: u8,
     /// Padding; always 0.
     pub pad0: u8,
-    /// The member.
+    /// The id of the member.
     pub member_id: [c_char; RSL_MEMBER_ID_SIZE],
     /// The number of packets for this member that were submitted and are not yet completely sent.
     pub num_outstanding: i32,
@@ -232,9 +233,9 @@ pub struct rsl_stats {
     pub log_write_us: u64,
     /// The total time from proposing each vote until a majority has accepted it.
     pub voting_time_us: u64,
-    /// The longest read.
+    /// The duration of the longest log read.
     pub log_read_max_us: u32,
-    /// The longest write.
+    /// The duration of the longest log write.
     pub log_write_max_us: u32,
     /// The longest time from proposing a vote until a majority accepted it.
     pub voting_time_max_us: u32,
@@ -242,7 +243,7 @@ pub struct rsl_stats {
     pub pad1: u32,
 }
 
-/// The state of a machine's consensus, for operators and tests. Not part of the legacy API.
+/// The state of the consensus protocol at one machine, for operators and tests. It is not part of the legacy API.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_engine_status {
@@ -256,9 +257,9 @@ pub struct rsl_engine_status {
     pub is_saving: i32,
     /// The number of the current voting configuration.
     pub configuration: u32,
-    /// Number of the configuration in the executed state.
+    /// The configuration number as of the last executed decree.
     pub state_configuration: u32,
-    /// Highest defunct configuration number.
+    /// The highest configuration number known to be defunct (replaced by a later configuration).
     pub defunct: u32,
     /// Configuration number of the newest accepted vote.
     pub accepted_configuration: u32,
@@ -268,11 +269,11 @@ pub struct rsl_engine_status {
     pub accepted_ballot: u32,
     /// Number of the highest ballot promised.
     pub promised_ballot: u32,
-    /// Owner of the accepted ballot.
+    /// The member id in the ballot of the newest accepted log entry.
     pub accepted_member: [c_char; RSL_MEMBER_ID_SIZE],
-    /// Owner of the promised ballot.
+    /// The member id in the highest ballot that this machine has promised.
     pub promised_member: [c_char; RSL_MEMBER_ID_SIZE],
-    /// The member that owns the newest accepted ballot. Empty if that member is unknown.
+    /// The probable primary, taken from the member id in the newest accepted ballot. Empty if that member is unknown.
     pub current_primary: [c_char; RSL_MEMBER_ID_SIZE],
     /// Decree of the newest checkpoint; 0 = none.
     pub checkpointed_decree: u64,
@@ -292,14 +293,14 @@ pub struct rsl_log_file {
     pub first: u64,
     /// The last decree in the file.
     pub last: u64,
-    /// The total size of the file's records, in bytes.
+    /// The total size of the records in the file (log entries and other logged messages), in bytes.
     pub len: u64,
 }
 
 /// The body of a thread that the library asks the application to create.
 pub type rsl_thread_main = Option<unsafe extern "C" fn(arg: *mut c_void) -> u32>;
 
-/// Creates the threads that run callbacks; the library creates all other threads itself.
+/// The application's function for creating the threads that run callbacks. The library creates all other threads itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_spawn {
@@ -321,7 +322,7 @@ pub struct rsl_spawn {
     >,
 }
 
-/// One log entry. Valid during the call only.
+/// One entry of the diagnostic log. It is valid only during the log callback.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_log_record {
@@ -329,7 +330,7 @@ pub struct rsl_log_record {
     pub struct_size: u32,
     /// 0 Debug, 1 Info, 2 Status, 3 Warning, 4 Error, 5 Assert, 6 Alert.
     pub level: i32,
-    /// 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4 NetlibCorruptPacket.
+    /// The area of the library that logged the entry: 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4 NetlibCorruptPacket.
     pub log_id: i32,
     /// Line in the source file.
     pub line: i32,
@@ -343,7 +344,7 @@ pub struct rsl_log_record {
     pub text: *const c_char,
 }
 
-/// Gets every log entry, on the thread that logs it. Must not call the library.
+/// A callback that receives every entry of the diagnostic log, on the thread that logs the entry. It must not call the library.
 pub type rsl_log_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, record: *const rsl_log_record)>;
 
 /// Gets each notification for operators, on the thread that raises it. Must not call the library; may end the process.
@@ -366,11 +367,11 @@ pub const RSL_INIT_DEBUG_LOG: u32 = 0x1;
 pub struct rsl_init_params {
     /// sizeof(rsl_init_params).
     pub struct_size: u32,
-    /// RSL_INIT_*.
+    /// A combination of `RSL_INIT_*` flags.
     pub flags: u32,
     /// Where log files go; NULL = none are written.
     pub log_path: *const c_char,
-    /// NULL = nobody is notified.
+    /// The callback that receives notifications, or NULL for none.
     pub notify: rsl_notify_fn,
     /// Passed back to the application with every notification.
     pub notify_ctx: *mut c_void,
@@ -380,9 +381,9 @@ pub struct rsl_init_params {
     pub log_ctx: *mut c_void,
 }
 
-/// The machine has to be started again, or was unloaded: exit code 0.
+/// The process is about to exit with code 0, because the machine needs a restart or was unloaded.
 pub const RSL_EXIT_REASON_SHUTDOWN: i32 = 1;
-/// A failed assertion or a panic: exit code 1. Cannot be suppressed.
+/// The process is about to exit with code 1, because of a failed assertion or a panic. The exit policy cannot prevent that.
 pub const RSL_EXIT_REASON_FATAL: i32 = 2;
 
 /// The exit policy, which the library asks before it ends the process.

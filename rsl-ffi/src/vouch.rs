@@ -13,8 +13,9 @@ use crate::guard::Fail;
 /// sub-directory of working_dir that is named like the member id. The replica may be running. It catches up from the members that answer,
 /// and then votes.
 ///
-/// Vouching is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
-/// members must not return with their directories. So call it on an operator's command, never at every start.
+/// Vouching is safe if the member has never voted. If it has voted, any acknowledged request that only unreachable members still have is
+/// lost. Those members must then not rejoin with their old files. So call this function only on an operator's command, never at every
+/// start.
 ///
 /// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
 ///

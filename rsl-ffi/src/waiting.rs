@@ -1,4 +1,4 @@
-//! Tracks which callbacks wait for the end of which machine, so that two machines never wait for each other.
+//! Tracks which machines have a callback that is waiting for another machine to stop, so that two machines never wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ type Wait = (usize, usize);
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
 
-/// The waits of this thread. They are registered until this value is dropped.
+/// A guard which records that the callbacks on this thread are waiting for a machine to stop. Dropping the guard removes those entries from
+/// `WAITS`.
 pub(crate) struct Waiting(Vec<Wait>);
 
 fn address(machine: &Machine) -> usize {

@@ -1,4 +1,4 @@
-//! Carries the requests of operators' tools: to the learn port of a replica, or to its local socket.
+//! Sends the requests of administration tools to a replica's learn port or local socket.
 
 use std::io::{self, Read};
 use std::net::SocketAddrV4;
@@ -38,7 +38,7 @@ pub enum Caller {
     Local,
     /// The holder of an accepted certificate that has the alternative name `URI:rsl:admin`.
     Certified,
-    /// Any other client of the learn port.
+    /// A client of the learn port that has no administrator certificate.
     Other,
 }
 
@@ -67,10 +67,10 @@ pub fn ask(way: Way<'_>, request: &Request, timeout: Duration) -> io::Result<(An
     }
 }
 
-/// Like [`ask`], at a learn port, with one timeout for sending and one for receiving.
+/// Like [`ask`], but sends the request to a learn port, with separate timeouts for sending and receiving.
 ///
 /// # Errors
-/// Like [`ask`], and when it is cancelled.
+/// As for [`ask`], and when the request is cancelled.
 pub fn ask_member(
     server: SocketAddrV4,
     tls: &Tls,
@@ -83,8 +83,8 @@ pub fn ask_member(
     answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
 }
 
-/// Sends a copy request, and returns a reader for the whole reply. Reads have a short timeout and may be retried, so the caller decides how
-/// long to wait in total.
+/// Sends a request for a copy of the replica's data, and returns a reader for the whole reply. Reads have a short timeout and may be
+/// retried, so the caller decides how long to wait in total.
 ///
 /// # Errors
 /// When the replica cannot be reached.

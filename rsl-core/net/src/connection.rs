@@ -44,7 +44,7 @@ pub(super) enum Closed {
     Evicted,
     #[error("no complete packet arrived in time")]
     Silent,
-    /// Only one end uses TLS, or one of them does not accept the other [TLS-31].
+    /// TLS has failed: only one end uses it, or one end has rejected the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
     /// The connection has turned out to be a trunk, and must be handed over to `Trunks`. The field holds the bytes already read.
@@ -52,12 +52,12 @@ pub(super) enum Closed {
     Trunk(Vec<u8>),
 }
 
-/// A connection in either direction.
+/// An inbound or outbound packet connection.
 ///
-/// Readiness is edge-triggered: an event sets a flag, and an operation that would block clears it. On Unix a short
-/// read or write clears the flag too, which saves a system call, because every later change causes a new event. There
-/// is one exception: the end of the stream can arrive in the same event as the last bytes, so the connection is then
-/// read to its end. On Windows only an operation that would block enables the next event.
+/// Readiness is edge-triggered: an event sets a flag, and an operation that would block clears it. On Unix a short read or write clears the
+/// flag too, which saves a system call, because every later change causes a new event. There is one exception: the end of the stream can
+/// arrive in the same event as the last bytes, so the connection is then read to its end. On Windows only an operation that would block
+/// enables the next event.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
@@ -70,7 +70,7 @@ pub(super) struct Connection {
     pub(super) ending: bool,
     _not_inherited: NotInherited,
     socket: TcpStream,
-    /// `None`: without TLS.
+    /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     /// Whether bytes have arrived.
     has_heard: bool,
@@ -81,13 +81,14 @@ pub(super) struct Connection {
     pub(super) partial_since: Option<Instant>,
     /// A faster path for the packets.
     pub(super) lane: Option<Attached>,
-    /// Whether the beginning of the first packet in the queue went over the lane.
+    /// Whether the start of the first queued packet was written to `lane` instead of the socket.
     on_lane: bool,
     /// The packets that may have got lost on a lane that has failed.
     lost: Vec<Packet>,
-    /// When the next lane may be offered or accepted.
+    /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on this connection.
     pub(super) next_lane: Instant,
-    /// The local address of a newly accepted lane. It is sent to the peer with the next status response.
+    /// The address of the local end of a newly accepted lane (a faster path, such as RDMA). It is sent to the peer with the next status
+    /// response.
     pub(super) lane_answer: Option<LaneAddress>,
 }
 
@@ -139,12 +140,12 @@ impl Connection {
         self
     }
 
-    /// The origin of messages on this connection.
+    /// Returns this connection's id, direction and remote address, which identify where a received message came from.
     pub(super) fn origin(&self) -> Origin {
         Origin { connection: self.id, direction: self.direction, address: self.remote }
     }
 
-    /// The received bytes of incomplete packets [HARD-1].
+    /// Returns the number of bytes that are buffered for partly received packets [HARD-1].
     pub(super) fn buffered(&self) -> usize {
         self.decoder.buffered() + self.lane.as_ref().map_or(0, Attached::buffered)
     }
@@ -161,7 +162,8 @@ impl Connection {
         !queue.is_empty() && writable.unwrap_or(self.writable)
     }
 
-    /// Returns whether the next bytes of the queue are sent over the lane. A packet is never split between the lane and the socket.
+    /// Returns whether the next bytes of the queue go over the lane (a faster path, such as RDMA). A packet is never split between the lane
+    /// and the socket.
     fn takes_lane(&self, queue: &SendQueue) -> bool {
         self.lane.as_ref().is_some_and(Attached::is_open) && (self.on_lane || !queue.is_started())
     }
@@ -177,7 +179,7 @@ impl Connection {
         }
     }
 
-    /// Closes the lane. The connection continues without it.
+    /// Closes the connection's lane (a faster path, such as RDMA). The connection continues over its socket.
     pub(super) fn end_lane(&mut self, error: &io::Error) {
         self.leave_lane(error);
         self.lane = None;
@@ -213,7 +215,7 @@ impl Connection {
             return Err(error.into());
         }
         match self.socket.peer_addr() {
-            // A connection to a local ephemeral port can connect to itself [HARD-24].
+            // Detect a socket that has connected to itself, which can happen if the destination is a local ephemeral port [HARD-24].
             Ok(peer) if self.socket.local_addr()? == peer => return Err(Closed::Itself),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Ok(false),
@@ -359,7 +361,7 @@ impl Connection {
             };
             match result {
                 Ok(0) if self.tls.is_none() => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                // The handshake of an accepted connection is not complete.
+                // TLS accepted no bytes, because the handshake of this inbound connection is not complete yet.
                 Ok(0) if !queue.is_empty() => return Ok(()),
                 Ok(count) => {
                     total += count;

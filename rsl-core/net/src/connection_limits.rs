@@ -1,4 +1,4 @@
-//! Connections of non-members: their limits, which of them are closed first, and the report to the operator.
+//! Limits the connections from non-members, decides which to close first, and reports closed connections to the operator.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ pub(super) const MAX_PER_ADDRESS: usize = 64;
 
 /// The shortest interval between two reports to the operator.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The delay of the first report, so that it covers a whole burst.
+/// How long the first report about closed connections is delayed, so that one report covers a whole burst of them.
 const BURST: Duration = Duration::from_secs(1);
 /// Closed connections are counted for at most `COUNTED` addresses, and a report lists at most `NAMED` addresses.
 const COUNTED: usize = 256;
@@ -98,7 +98,7 @@ impl fmt::Display for ClosedConnections {
     }
 }
 
-/// An open connection that may have to be closed for a new one.
+/// An open connection that may be closed to make room for a new connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     pub(super) token: usize,
@@ -145,7 +145,8 @@ pub(super) fn judge(
         return match held.iter().min_by_key(weight) {
             Some(weakest) if full || !weakest.is_member => AcceptDecision::Replace(weakest.token),
             None if full => AcceptDecision::Refuse,
-            // Accept although file descriptors are scarce, because the last descriptors are reserved for members.
+            // The connection comes from a member's address. Accept it even if file descriptors are scarce, because the last ones are
+            // reserved for members.
             Some(_) | None => AcceptDecision::Accept,
         };
     }

@@ -15,7 +15,7 @@ use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::{Instant, MemberId};
 use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
 
-/// The events that the packet service reports to its driver.
+/// The events that the packet service reports to its caller.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all events are messages, and they live for one turn")]
 pub enum NetEvent {
@@ -27,19 +27,19 @@ pub enum NetEvent {
         /// The message.
         message: Message,
     },
-    /// An attempt to connect to a peer failed, or its connection broke. Its name should be resolved again
-    /// [PROTO-158]. This event occurs at most once per second and peer.
+    /// An attempt to connect to a peer failed, or the connection broke. The peer's host name should be resolved again [PROTO-158]. This
+    /// event occurs at most once per second for each peer.
     Unreachable(MemberId),
 }
 
 /// The size of the read buffer that all connections share.
 const READ_BUFFER: usize = 64 * 1024;
 
-/// Reads from connections, and records the information about peers that arrives in their messages.
+/// Reads messages from connections, and stores what those messages say about the peers.
 #[derive(Debug)]
 pub(super) struct Reception {
     buffer: Vec<u8>,
-    /// The members with which a long packet transfer, in either direction, has made progress.
+    /// The members to or from which further bytes of a slow packet have moved.
     pub(super) moving: BTreeSet<MemberId>,
     notes: Notes,
 }
@@ -56,7 +56,7 @@ struct Notes {
     features: BTreeMap<SocketAddrV4, u64>,
     /// The lane addresses that peers have sent in this pass of the poll loop, each with its connection.
     lanes: Vec<(ConnectionId, LaneAddress)>,
-    /// The peers that sent messages from another address than their own.
+    /// The peers that sent messages from an unexpected address, each with that address.
     elsewhere: BTreeMap<MemberId, Ipv4Addr>,
 }
 
@@ -97,7 +97,7 @@ impl Reception {
         self.notes.features.get(&address).copied()
     }
 
-    /// Forgets the features of an address that no peer uses any more.
+    /// Forgets the feature bits that were announced from `address`, because no peer uses that address any more.
     pub(super) fn forget(&mut self, address: SocketAddrV4) {
         self.notes.features.remove(&address);
     }
@@ -114,7 +114,7 @@ impl Reception {
         std::mem::take(&mut self.notes.elsewhere)
     }
 
-    /// Reads a connection. The messages before an error are delivered too.
+    /// Reads messages from a connection. If an error occurs, the messages that arrived before it are still delivered.
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -204,7 +204,8 @@ impl Sink<'_> {
             self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
             self.notes.announcements.push(announcement);
         }
-        // Report the member's known address instead of the source address, because the engine uses it to find the member's learn port.
+        // Report the member's known address instead of the source address, because the engine uses the reported address to find the
+        // member's learn port.
         let address = known_at.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
         self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())

@@ -60,8 +60,8 @@ impl PacketService {
         self.reception.set_known_by_certificate(yes);
     }
 
-    /// Advertises `ip` to peers instead of the configured address, until the next [`announce`](Self::announce). Behind NAT, a new member
-    /// needs this address to reach the learn port of the inviting replica.
+    /// Advertises `ip` to peers instead of the configured address, until the next [`announce`](Self::announce). If this replica is behind
+    /// NAT, a new member that it invites into the set needs `ip` to reach this replica's learn port.
     pub const fn announce_address(&mut self, ip: Ipv4Addr) {
         if let Some(greeting) = &mut self.greeting {
             greeting.announcement.ip = ip;

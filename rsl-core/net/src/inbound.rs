@@ -23,7 +23,7 @@ const HANDSHAKE_BUDGET: usize = 4;
 /// The time limit for receiving a complete packet. The limit is at least two send timeouts, and grows by one second for every [`MIN_RATE`]
 /// bytes received [HARD-102].
 const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
-/// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
+/// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be faster.
 const MIN_RATE: u64 = 16 * 1024;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! A listening socket, and its pauses after failures.
+//! A listening socket that pauses after it fails to accept a connection.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -33,7 +33,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// The first `accept` is due at once.
+    /// Wraps `socket` in a `Listener` whose first call of `accept` is due at once.
     pub(crate) fn new(socket: std::net::TcpListener) -> Listener {
         let (socket, accept_at) = (TcpListener::from_std(socket), Some(Instant::default()));
         Listener {
@@ -58,7 +58,7 @@ impl Listener {
         self.accept_at
     }
 
-    /// The next connection. `None` if none is waiting, or during a pause.
+    /// Accepts the next connection. Returns `None` if none is waiting, or while accepting is paused after a failure.
     pub(crate) fn accept(
         &mut self,
         now: Instant,

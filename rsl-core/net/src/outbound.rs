@@ -18,7 +18,7 @@ use crate::types::{Instant, MemberId};
 
 /// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two attempts to connect to an absent member, when nothing else is to be sent to it.
+/// The pause between attempts to reconnect to an unreachable member while no packets are queued for it.
 const CALL_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after failed TLS handshakes.
 const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
@@ -76,8 +76,8 @@ impl Outbounds {
 
 impl PacketService {
     /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has sent an `Announcement`, the
-    /// replica reconnects even with nothing to send. This lets a peer that has lost its disk discover the existing set before it founds a
-    /// new one [HARD-395].
+    /// replica reconnects even with nothing to send. A peer that has lost its disk thus discovers the existing set, instead of creating a
+    /// new set [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
@@ -139,8 +139,8 @@ impl PacketService {
         connected.into_iter().for_each(|address| self.greet(now, address));
     }
 
-    /// Queues the greeting as the first packet of a new connection, because the peer checks the greeting before it accepts other messages.
-    /// The greeting is tracked like any other request, so sending it marks the peer as connected.
+    /// Queues the `Greeting` as the first packet of a new connection, because the peer checks that message before it accepts others. It is
+    /// tracked like any other request, so a successful send marks the peer as connected.
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
         let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
         else {
@@ -225,7 +225,7 @@ impl PacketService {
                 self.agenda.unfinished = true;
             }
             is_call = connection.connecting && outbound.queue.is_empty();
-            // The pause prevents frequent attempts at a peer that refuses or closes connections [WIRE-26] [HARD-26].
+            // Delay the next attempt, to avoid reconnecting rapidly to a peer that refuses or closes connections [WIRE-26] [HARD-26].
             outbound.next_attempt = if connection.connecting {
                 self.stats.connect_failures += 1;
                 now + RECONNECT_PAUSE

@@ -8,14 +8,13 @@ use crate::wire::DecodeError;
 
 /// The number of consecutive failures after which a peer is marked failed [WIRE-29].
 const FAILURES_TO_FAIL: u32 = 3;
-/// The backoff between sends to a failed peer [HARD-25] [HARD-353]. The engine retries its messages every second, and a shorter backoff
-/// lets every retry through, as the legacy library does. This matters because a set without a majority recovers only if a StatusQuery is
-/// delivered.
+/// The backoff between sends to a failed peer [HARD-25] [HARD-353]. It is shorter than the engine's retry interval of one second, so every
+/// retry is sent, as in the legacy library. This matters because a set without a majority recovers only if a `StatusQuery` is delivered.
 const BACK_OFF: Duration = Duration::from_millis(500);
 /// The shortest time between two reports that a peer is unreachable.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The unique id of a `Peer` record. It keeps the packets of a replaced record from being counted against the new record.
+/// The unique id of a `Peer` value. When a `Peer` is replaced, the id keeps its old packets from being counted against the replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PeerKey(pub(super) u64);
 
@@ -30,14 +29,14 @@ pub(super) enum Skip {
     Failed,
 }
 
-/// The health of a peer for operators.
+/// The health of a peer, as reported to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHealth {
     /// The peer.
     pub member: MemberId,
     /// Whether the last send succeeded and the connection has not broken since.
     pub connected: bool,
-    /// The number of submitted packets that are not finished.
+    /// The number of submitted packets that have been neither sent nor dropped yet.
     pub outstanding: u32,
     /// The number of failed sends since the last successful one.
     pub consecutive_failures: u32,
@@ -49,7 +48,7 @@ pub struct PeerHealth {
     pub needs_resolve: bool,
 }
 
-/// A peer [PROTO-107].
+/// The address, health and outstanding packets of one peer [PROTO-107].
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) key: PeerKey,
@@ -155,7 +154,7 @@ impl Peer {
         self.heard();
     }
 
-    /// Records that a packet timed out. Returns whether the peer is marked failed for that reason.
+    /// Records that a packet timed out. Returns whether this timeout caused the peer to be marked as failed.
     pub(super) fn timed_out(&mut self, now: Instant) -> bool {
         self.finished(now);
         self.connected = false;
@@ -181,8 +180,8 @@ impl Peer {
         self.failed_at = None;
     }
 
-    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The limit does not apply if the peer was
-    /// connected and `has_answered`, because that report triggers a fail-over.
+    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The loss of a connected peer that has
+    /// answered (`has_answered`) is always reported, because that report can trigger a fail-over.
     pub(super) fn report_unreachable(&mut self, now: Instant, has_answered: bool) -> bool {
         let was_alive = std::mem::take(&mut self.connected) && has_answered;
         if !was_alive && self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE) {

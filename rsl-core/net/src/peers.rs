@@ -1,4 +1,4 @@
-//! The peers of a replica, indexed so that the work for one packet does not grow with their number.
+//! The peers of a replica. They are indexed, so that the work per packet does not grow with the number of peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -11,7 +11,7 @@ use crate::types::{MemberId, Node};
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     list: Vec<Peer>,
-    /// One entry for each peer in `list`.
+    /// Additional address information for each peer, in the same order as `list`.
     hosts: Vec<Host>,
     by_member: BTreeMap<MemberId, usize>,
     by_key: BTreeMap<PeerKey, usize>,
@@ -24,7 +24,8 @@ pub(super) struct Peers {
 pub(super) struct Host {
     /// All addresses of the peer, whether they are configured in the member list or resolved from its host name.
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// The last unlisted source address, such as a proxy's, from which the peer was accepted because of its certificate.
+    /// The latest source address, such as a proxy's, that the peer has used although it is not in `addresses`. The peer was recognized by
+    /// its certificate.
     pub(super) calls_from: Option<Ipv4Addr>,
     /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
@@ -39,7 +40,7 @@ impl Deref for Peers {
 }
 
 impl Peers {
-    /// Sets the peers. A peer whose entry is unchanged keeps its record.
+    /// Replaces the list of peers with `nodes`. A peer whose `Node` is unchanged keeps its state.
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         let old = std::mem::replace(self, Peers { last_key: self.last_key, ..Peers::default() });
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
@@ -76,7 +77,7 @@ impl Peers {
         &mut self.hosts[place]
     }
 
-    /// Returns the peer for a packet's `owner` key, or `None` if that peer's record no longer exists.
+    /// Returns the peer that a packet's `owner` key refers to, or `None` if that `Peer` was removed or replaced.
     pub(super) fn owner(&mut self, key: Option<PeerKey>) -> Option<&mut Peer> {
         let place = *self.by_key.get(&key?)?;
         Some(self.at(place))
@@ -95,7 +96,7 @@ impl Peers {
         self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)
     }
 
-    /// Like [`Peer::resolved`].
+    /// Sets the resolved address of the peer at index `place`, and returns whether it has changed. See [`Peer::resolved`].
     pub(super) fn resolve(&mut self, place: usize, address: SocketAddrV4, learn_port: u16) -> bool {
         let key = self.new_key();
         let peer = &mut self.list[place];

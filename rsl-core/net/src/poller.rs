@@ -8,8 +8,8 @@ use mio::{Events, Poll, Registry, Token};
 
 use crate::threads::event_loop::Place;
 
-/// Each connection has two tokens: an even one for its socket, and the next one for its lane. The first pair is for the waker and
-/// the listener.
+/// The number of poll tokens per connection. The even token is for its socket, and the next one is for its lane (a faster path, such as
+/// RDMA). The first two tokens are reserved for the waker and the listener.
 pub(crate) const TOKENS: usize = 2;
 
 /// How long the thread busy-polls for an expected message before it sleeps. Waking a sleeping processor can take about as long.
@@ -17,7 +17,7 @@ const BRIEF_POLL: Duration = Duration::from_micros(100);
 /// Busy-polling stops after a wait that is longer than this: either messages are too rare, or other threads need the processor.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 /// The backoff factor for busy-polling. If the thread is preempted for longer than [`SHORT_WAIT`] during a busy poll, it stops busy-polling
-/// for this many times the duration of that poll.
+/// for the duration of that poll multiplied by this factor.
 const POLL_PAUSE: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
@@ -151,7 +151,7 @@ fn spin(poll: &mut Poll, ready: &mut Events, timeout: Option<Duration>) -> io::R
     }
 }
 
-/// Like [`Poll::poll`], but busy-polls for a moment before it sleeps, as long as the waits are short.
+/// Like [`Poll::poll`], but if recent waits were short, it busy-polls briefly before it sleeps.
 fn poll_briefly(
     poll: &mut Poll,
     ready: &mut Events,

@@ -14,8 +14,8 @@ use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet
 /// The maximum number of buffers in one system call: header and message of 32 packets.
 const MAX_SLICES: usize = 64;
 
-/// A packet counts as long if it is still in transit after this time. Earlier progress is not meaningful, because the first bytes only fill
-/// the socket buffers.
+/// A packet's transfer counts as long-running after this time. Progress before then says little about the peer, because the first bytes
+/// only fill the socket buffers.
 pub(super) const LONG: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
@@ -144,8 +144,8 @@ impl SendQueue {
         slices
     }
 
-    /// Returns whether the queue has room for another pipelined vote. The limit is twice the pipelining `Window`, which leaves room for
-    /// other messages. The bytes of the first packet are not counted.
+    /// Returns whether the queue has room for another pipelined log entry. The queue may hold twice the default pipelining `Window`, so
+    /// that other messages fit too. The first packet does not count towards the byte limit.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes

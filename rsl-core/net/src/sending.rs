@@ -8,13 +8,12 @@ use crate::engine::{ConnectionId, Destination};
 use crate::types::Instant;
 use crate::wire::{EncodeError, Message};
 
-/// The maximum number of waiting answers on a connection.
+/// The maximum number of answers in a connection's send queue.
 const MAX_ANSWERS: usize = 1024;
 
 impl PacketService {
-    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the connection
-    /// that it names, and is dropped if that is closed [WIRE-8] [WIRE-9]. Nothing is written before
-    /// [`flush`](Self::flush).
+    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the connection given in `to`, and is
+    /// dropped if that connection is closed [WIRE-8] [WIRE-9]. Nothing is written before [`flush`](Self::flush).
     ///
     /// # Errors
     /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
@@ -49,9 +48,9 @@ impl PacketService {
         }
     }
 
-    /// Queues a request for the peer at `index`. Pipelined votes (`is_linked`) to a connected peer may exceed `max_outstanding`, because
-    /// that limit assumes only one vote in flight. Dropping a pipelined vote would force the peer to fetch all votes in flight again,
-    /// however large they are [WIRE-28].
+    /// Queues a request for the peer at `index`. `is_linked` marks a pipelined log entry. Such entries may exceed `max_outstanding` if the
+    /// peer is connected, because that limit assumes only one entry in flight. Dropping one would force the peer to fetch all entries in
+    /// flight again, however large they are [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);

@@ -39,7 +39,7 @@ pub struct PacketService {
     pub(super) settings: NetSettings,
     /// A connection is closed if the peer sends no TCP acknowledgement for this long.
     pub(super) stall_timeout: Duration,
-    /// See [`set_own_addresses`](Self::set_own_addresses).
+    /// The addresses to which this replica's host name resolves. See [`set_own_addresses`](Self::set_own_addresses).
     pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
     pub(super) poller: Poller,
     pub(super) listener: Listener,
@@ -61,18 +61,18 @@ pub struct PacketService {
 /// The first message on a new connection.
 #[derive(Debug)]
 pub(super) struct Greeting {
-    /// The announcement is attached to every message that can carry it.
+    /// The information about this replica that is attached to every outgoing message that can carry it.
     pub(super) announcement: Announcement,
     pub(super) message: Message,
     pub(super) frame: Frame,
 }
 
 impl PacketService {
-    /// Listens on the address of `settings`. Blocks while listening is retried, for at most `bind_retry.attempts *
-    /// bind_retry.pause`; setting `stop` ends the retries [WIRE-2] [WIRE-6].
+    /// Starts the service on the address in `settings`. The call blocks while it retries a failed bind, for at most
+    /// `bind_retry.attempts * bind_retry.pause`. Setting `stop` ends the retries [WIRE-2] [WIRE-6].
     ///
     /// # Errors
-    /// When the system refuses the poll, the waker or the listener.
+    /// When the poller, the waker or the listener cannot be created.
     pub fn start(settings: NetSettings, stop: &AtomicBool) -> io::Result<PacketService> {
         PacketService::start_at(settings, None, stop)
     }
@@ -112,7 +112,7 @@ impl PacketService {
         self.security.tls()
     }
 
-    /// Uses other TLS settings than those of the process for all further connections.
+    /// Uses `tls` instead of the process-wide TLS settings for all new connections.
     pub fn set_tls(&mut self, tls: Tls) {
         self.security = Security::new(tls);
     }
@@ -123,7 +123,7 @@ impl PacketService {
         self.stall_timeout = timeout;
     }
 
-    /// Returns the members with which a long packet transfer, in either direction, has made progress since the last call.
+    /// Returns the members for which a long-running send or receive of a packet has made progress since the last call.
     pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.reception.moving)
     }
@@ -143,13 +143,13 @@ impl PacketService {
         self.lanes = Offers::of(LaneKind::Given(lanes));
     }
 
-    /// Lets this service send and receive packets over `trunks`. The event-loop client at `place` must forward its notifications to
-    /// [`lane_ready`](Self::lane_ready).
+    /// Lets this service send and receive packets over `trunks`. `place` is the caller's handle to the event loop, and the caller must pass
+    /// the notifications for that handle to [`lane_ready`](Self::lane_ready).
     pub fn set_trunks(&mut self, trunks: Arc<Trunks>, place: Place) {
         self.lanes = Offers::of(LaneKind::Trunks(Access::new(trunks, place)));
     }
 
-    /// The address of the listener. It contains the actual port if the settings say 0.
+    /// The address of the listener. If the configured port is 0, the result holds the port that the system has assigned.
     ///
     /// # Errors
     /// When the system does not report the address.
@@ -163,8 +163,8 @@ impl PacketService {
         self.poller.waker()
     }
 
-    /// Sets the other members of the voting configuration and its number. A peer whose entry is unchanged keeps its
-    /// counters and resolved address; all others start with a new record [PROTO-158].
+    /// Sets the number and the other members of the configuration that currently votes. A peer whose `Node` is unchanged keeps its counters
+    /// and resolved address. All other peers start with fresh state [PROTO-158].
     pub fn set_peers(&mut self, configuration: u32, peers: &[Node]) {
         self.reception.enter(configuration);
         self.peers.replace(peers);
@@ -193,7 +193,7 @@ impl PacketService {
     /// query.
     ///
     /// # Errors
-    /// When the greeting cannot be encoded in its version.
+    /// When the greeting cannot be encoded in its protocol version.
     pub fn announce(
         &mut self,
         mut announcement: Announcement,
@@ -212,9 +212,9 @@ impl PacketService {
         self.reception.take_announcements()
     }
 
-    /// Raises the limit for received packets on all connections. A lower limit than the current one changes nothing.
-    /// A replica needs this if its log contains a vote above the configured limit, because it must receive promises
-    /// that carry this vote [DEC-19] [HARD-558].
+    /// Raises the size limit for received packets on all connections. A value below the current limit is ignored. A replica needs this if
+    /// its log contains an entry that exceeds the configured limit, because it must be able to receive promises that carry that
+    /// entry [DEC-19] [HARD-558].
     pub fn raise_limit(&mut self, limit: u64) {
         self.settings.packet_limit = self.settings.packet_limit.max(limit);
         let inbound = self.inbound.iter_mut().map(|(_, inbound)| &mut inbound.connection);
@@ -283,8 +283,9 @@ impl PacketService {
         self.reported_ends = std::mem::take(&mut self.ended);
     }
 
-    /// Returns the connections that closed during the last [`turn`](Self::turn), or between the last two turns. No later event refers to
-    /// these connections. Lanes are covered too, because a lane uses the id of its connection and closes with it.
+    /// Returns the connections that closed during the last call of [`turn`](Self::turn), or between the last two calls. No later event
+    /// refers to these connections. That includes events from a connection's lane (a faster second path), which shares the connection's id
+    /// and closes with it.
     pub fn take_ended(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.reported_ends)
     }
@@ -315,7 +316,7 @@ impl PacketService {
         }
     }
 
-    /// The received bytes of incomplete packets.
+    /// Returns the number of bytes that are buffered for partly received packets.
     pub(super) fn held(&self) -> u64 {
         self.connections().map(|connection| connection.buffered() as u64).sum()
     }

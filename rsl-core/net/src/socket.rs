@@ -1,4 +1,4 @@
-//! Creates sockets: listeners with their retries, and outbound packet connections, each with its options.
+//! Creates listening sockets and outbound packet sockets, and sets their options. Binding a listening socket is retried if it fails.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
@@ -13,7 +13,7 @@ use crate::types::{Instant, LogLimit};
 
 /// The listen backlog of both servers [WIRE-6].
 const BACKLOG: i32 = 1024;
-/// The interval at which a pause checks the stop flag.
+/// How often the stop flag is checked during the pause between two attempts to bind a port.
 const PAUSE_SLICE: Duration = Duration::from_millis(50);
 
 /// The default stall timeout. A connection is closed if the peer sends no TCP acknowledgement for this long.
@@ -102,7 +102,7 @@ fn in_time(
     let timeout = get(socket)?;
     while is_interrupted(&result) {
         result = match timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())) {
-            // A timeout of zero would mean no time limit.
+            // Report a timeout if almost no time is left, because a socket timeout of zero would mean no time limit.
             Some(left) if left < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
             left => set(socket, left).and_then(|()| call()),
         };
@@ -110,7 +110,7 @@ fn in_time(
     set(socket, timeout).and(result)
 }
 
-/// The number of attempts to listen before the start fails [WIRE-6].
+/// How many times, and at what interval, a server tries to bind its port before its start fails [WIRE-6].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BindRetry {
     /// The total number of attempts. At least one is made.
@@ -120,9 +120,9 @@ pub struct BindRetry {
 }
 
 impl BindRetry {
-    /// For the packet service: 60 attempts 5 s apart.
+    /// The packet service tries to bind its port 60 times, 5 s apart.
     pub const PACKETS: BindRetry = BindRetry { attempts: 60, pause: Duration::from_secs(5) };
-    /// For the learn server: 120 attempts 1 s apart.
+    /// The learn server tries to bind its port 120 times, 1 s apart.
     pub const LEARN: BindRetry = BindRetry { attempts: 120, pause: Duration::from_secs(1) };
 }
 
@@ -148,7 +148,7 @@ pub(super) fn listen(
     loop {
         match try_listen(address, service) {
             Ok(listener) => return Ok(listener),
-            // Retrying helps only if the address is in use.
+            // Fail at once if the system has run out of resources. The retries are meant for an address that is still in use.
             Err(error) if limits::is_exhausted(&error) => return Err(limits::explain(error)),
             Err(error) if attempt >= retry.attempts || stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => {
@@ -221,8 +221,9 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
     listed.iter().copied().find(fits)
 }
 
-/// Returns whether `listed` is at least as close to `remote` as `usual` is, measured by the common network prefix. The check is needed
-/// because a host name may resolve differently here than at the peers, for example to loopback.
+/// Compares two possible source addresses: `listed` comes from this replica's host name, and `usual` is the system's default. Returns
+/// whether `listed` shares at least as long a network prefix with `remote` as `usual` does. The check is needed because a host name may
+/// resolve differently here than at the peers, for example to loopback.
 fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     let common_bits = |ip| match (ip, remote) {
         (IpAddr::V4(ip), IpAddr::V4(remote)) => {

@@ -11,7 +11,7 @@ pub struct NetStats {
     pub messages_received: u64,
     /// Malformed messages in well-formed packets, dropped [WIRE-18].
     pub malformed_messages: u64,
-    /// Dropped messages on outbound connections that are not answers [WIRE-10].
+    /// Messages that arrived on outbound connections and were dropped because they are not answers [WIRE-10].
     pub unexpected_messages: u64,
     /// Packets that caused their connection to be closed [WIRE-17].
     pub malformed_packets: u64,
@@ -37,6 +37,6 @@ pub struct NetStats {
     pub connect_failures: u64,
     /// Open inbound connections.
     pub inbound: u64,
-    /// Received bytes of incomplete packets [HARD-1].
+    /// The number of bytes that are buffered for partly received packets [HARD-1].
     pub receiving: u64,
 }

@@ -16,9 +16,9 @@ use crate::types::Instant;
 /// on this periodic scan.
 const LONGEST_SKIP: Duration = Duration::from_millis(100);
 
-/// Tracks pending work, so that `turn` and `flush` can skip the connections when there is none. More than half of the calls of `turn` are
-/// triggered by the log or the application. With many replicas in a process, scanning the connections in those calls would waste a tenth of
-/// the processor time on cache misses.
+/// Tracks pending network work, so that `PacketService::turn` and `flush` can skip the connections when there is none. More than half of
+/// the calls of `turn` are triggered by the log or the application, not by the network. With many replicas in a process, scanning the
+/// connections in those calls would waste a tenth of the processor time on cache misses.
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     /// A socket or lane is ready, or a setting has changed.
@@ -30,19 +30,19 @@ pub(super) struct Agenda {
     /// The earliest deadline of all connections, computed after each write. It stays current because only `turn` and submitted packets add
     /// deadlines, and both are followed by a write.
     timer: Option<Instant>,
-    /// When `turn` last visited the connections.
+    /// When `PacketService::turn` last processed the connections.
     looked_at: Instant,
 }
 
 impl Agenda {
-    /// The first call of `turn` is due at once.
+    /// Creates an `Agenda` with work pending, so that the first call of `PacketService::turn` is due at once.
     pub(super) fn new() -> Agenda {
         Agenda { unfinished: true, ..Agenda::default() }
     }
 }
 
 impl PacketService {
-    /// Whether this call of `turn` has to visit the connections. If so, the flags for pending work are cleared.
+    /// Returns whether the current pass of the poll loop has to process the connections. If so, clears the flags for pending work.
     pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
         let is_due = self.agenda.has_news
             || self.deadline().is_some_and(|deadline| deadline <= now)

@@ -1,4 +1,5 @@
-//! The records and small files that one turn of the event loop writes, and the order in which they reach the disk.
+//! Collects the log records and metadata files that one iteration of the event loop writes, and defines the order in which they reach the
+//! disk.
 
 use std::time::Duration;
 
@@ -9,20 +10,21 @@ use crate::node::MetadataWrite;
 use crate::storage::{LogWriteError, LogWriter};
 use crate::types::{Decree, Instant};
 
-/// The records of one loop iteration that must become durable. They are written in order and synced once.
+/// The log records that one iteration of the event loop must make durable. They are written in order and synced once.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Changes of the directory's small files, written before the records.
+    /// Updates to the metadata files in the member directory. They are written before the log records.
     pub metadata_writes: Vec<MetadataWrite>,
-    /// The records. A record that begins a new log file comes with the name of that file [STOR-23].
+    /// The log records to append. A record that starts a new log file is paired with the decree after which that file is named [STOR-23].
     pub records: Vec<(Record, Option<Decree>)>,
     /// The sequence number of the last record.
     pub through: Option<AppendSeq>,
-    /// How far the log reaches, written after the records.
+    /// The new contents of the progress file, which stores a lower bound on how far the log reaches. That file is written after the log
+    /// records.
     pub progress: Option<Progress>,
-    /// The highest defunct configuration number, written after the records.
+    /// The number of the latest configuration that is known to have been replaced. It is written to disk after the log records.
     pub(crate) defunct: Option<u32>,
-    /// The first member set of a bootstrap.
+    /// A request to save the initial list of members when a new set is bootstrapped.
     pub(crate) members: Option<Box<SaveRequest>>,
 }
 
@@ -50,7 +52,7 @@ pub struct Appended {
     progress: Option<Progress>,
 }
 
-/// Batches that have become durable.
+/// The result of writing one or more batches durably to disk.
 #[derive(Debug, Default)]
 pub struct Written {
     pub(crate) through: Option<AppendSeq>,
@@ -65,7 +67,8 @@ pub struct Written {
 }
 
 impl Appended {
-    /// Writes the metadata of the batches, appends their records, and writes a member set.
+    /// Writes the metadata of the batches, and appends their records to the log. If a batch holds the initial list of members, saves that
+    /// list too.
     ///
     /// # Errors
     /// When the log has failed.
@@ -91,13 +94,13 @@ impl Appended {
         Ok(all)
     }
 
-    /// The last record that the driver has to make durable, if there is any.
+    /// Returns the sequence number of the last log record that the caller must make durable, if there is one.
     #[must_use]
     pub const fn through(&self) -> Option<AppendSeq> {
         self.written.through
     }
 
-    /// Writes the files that must wait until the records are durable. `took` is the duration of the log write.
+    /// Writes the files that may only be written after the batch is durable in the log. `took` is the duration of the log write.
     pub fn finish(self, files: &Files, took: Duration) -> Written {
         files.note_log_write(took);
         self.defunct.into_iter().for_each(|number| files.write_defunct(number));
@@ -109,7 +112,8 @@ impl Appended {
     }
 }
 
-/// Frees space for the log. Checks once a second, and whenever a quarter of the reserve has been appended since the last check.
+/// Frees disk space for the log. It checks the free space once a second, and whenever the bytes appended since the last check reach a
+/// quarter of the reserved space.
 #[derive(Debug, Default)]
 pub struct SpaceCheck {
     looked_at: Instant,
@@ -117,7 +121,8 @@ pub struct SpaceCheck {
 }
 
 impl SpaceCheck {
-    /// Called before `bytes` more are appended. Returns an event for the engine if space stays short.
+    /// Frees disk space, if a check is due, before `bytes` more bytes are appended to the log. Returns `Event::DiskFull` for the engine if
+    /// it cannot free enough.
     pub fn before_append(&mut self, files: &Files, now: Instant, bytes: u64) -> Option<Event> {
         self.appended += bytes;
         if now.since(self.looked_at) < Duration::from_secs(1) && self.appended < files.settings.reserve / 4 {

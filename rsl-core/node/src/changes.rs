@@ -1,8 +1,9 @@
 //! Checks a membership change before it is proposed: queries the affected members, and refuses the change if it is unsafe.
 //!
-//! There are two kinds of change. An operator's change (a [`Wish`](crate::Wish)) runs in several steps, so only the added and moved members
-//! are queried here. A legacy service's direct change has only one step, so the primary queries all proposed members. It also grants the
-//! right to vote to members with a new directory, and refuses a change that would stop the set [HARD-395].
+//! There are two kinds of change. An operator's change (a [`Wish`](crate::Wish)) runs in several steps, so this module queries only the
+//! members that are new or get a new address. A legacy service's direct change has only one step, so the primary queries all proposed
+//! members. The primary also grants the right to vote to members with a new directory, and refuses a change that would stop the
+//! set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::wire::{Announcement, VotingStatus};
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 
-/// Remembers the `Term` in which a change that involves non-voting members was last submitted.
+/// The configuration number and ballot under which the last change that involves non-voting members was submitted.
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
@@ -28,7 +29,7 @@ pub struct LastChange(Mutex<Option<Term>>);
 pub enum Check {
     /// No condition is checked: the change is forced.
     Nothing,
-    /// A majority of the new voting members participates at present.
+    /// A majority of the voting members of the new configuration must already participate in the set.
     Majority,
     /// Like `Majority`, and every added or promoted member must participate too.
     Newcomers,
@@ -43,27 +44,28 @@ pub enum ChangeRefused {
     /// The replica accepts no change at present.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The set cannot be used.
+    /// The proposed list of members is invalid.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// The edit does not fit the present members: for example, it adds an existing member or changes an unknown one.
+    /// The requested change conflicts with the current list of members. For example, it adds an existing member or changes an unknown one.
     #[error("{0}")]
     Edit(String),
     /// These members would not participate, and the others do not form a majority.
     #[error("the new set would have no majority: {}", absences(.0))]
     NoMajority(Vec<(MemberId, Absence)>),
-    /// These new or moved members would not participate.
+    /// The change adds or promotes these members, or gives them new addresses, but they would not participate in the set.
     #[error("{}", absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
     #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
     EarlierRelease(MemberId, &'static str),
-    /// A member has never answered. If it runs the legacy library or an earlier release, it would count non-voting members as voters.
+    /// A member has never answered, so its release is unknown. The legacy library or an earlier release would count non-voting members as
+    /// voters.
     #[error(
         "member {0} does not answer: start or remove it first, because it may not know non-voting members"
     )]
     UnknownRelease(MemberId),
-    /// A new member has this address, and the primary uses only the other of IPv4 and IPv6.
+    /// A new member has an IPv6 address while the primary uses only IPv4, or the reverse.
     #[error(
         "member {0} is at {1}, but the primary listens in the other address family; for IPv4 and IPv6, set listen to ::"
     )]
@@ -74,9 +76,9 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
     absent.iter().map(|(member, why)| format!("member {member} {why}")).collect::<Vec<_>>().join("; ")
 }
 
-/// A change before it reaches the engine. The caller queries the members that [`to_ask`](Self::to_ask) names, passes their answers to
-/// [`review`](Self::review), sends new members the messages that let them vote (the engine's `introductions`), and calls
-/// [`submit`](Self::submit).
+/// A membership change that has not been submitted to the engine yet. The caller first queries the members that [`to_ask`](Self::to_ask)
+/// returns, and passes their answers to [`review`](Self::review). It then sends new members the messages that let them vote (the engine's
+/// `introductions`), and calls [`submit`](Self::submit).
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The number of the configuration that this change replaces.
@@ -91,7 +93,7 @@ impl Change {
     /// Creates a change from the `present` members of configuration `number` to the new `members`.
     ///
     /// # Errors
-    /// When the set cannot be used, or the version is below 3 [HARD-568].
+    /// When `members` is invalid, or the protocol version is below 3 [HARD-568].
     pub fn new(
         state: &NodeState,
         (number, present): (u32, Arc<MemberSet>),
@@ -106,7 +108,8 @@ impl Change {
         Ok(Change { number, present, members, check })
     }
 
-    /// A change that only queries `nodes`, the members that an operator wants to add or move.
+    /// Creates a `Change` that is used only to query `nodes`. These are the members that an operator wants to add, or to move to a new
+    /// address.
     pub(crate) fn for_wish(
         number: u32,
         present: Arc<MemberSet>,
@@ -122,24 +125,26 @@ impl Change {
         self.members.nodes.iter().filter(|node| !self.present.contains(node.id))
     }
 
-    /// Whether this member stays at its address.
+    /// Returns whether `node` is already a member at the same address.
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
         self.present.get(node.id).is_some_and(|known| is_same_place(known, node))
     }
 
-    /// Returns each moving member with its old address. Returns nothing unless the check is `Check::Moved`.
+    /// Returns the members whose address changes, each with its old address. The result is empty unless `check` is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
         let moved = self.members.nodes.iter().filter(|node| self.check == Check::Moved && !self.keeps(node));
         moved.filter_map(|node| self.present.get(node.id))
     }
 
-    /// Compares the answers at the new addresses with those at the addresses that are [left behind](Self::left_behind).
+    /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with those at the [old
+    /// addresses](Self::left_behind) (`at_old`).
     ///
     /// # Errors
     /// When a member runs at both its old and its new address.
     pub fn review_moves(probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
-        // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
+        // Compare the identities of the answering processes, because one process may answer at both the old and the new address, as when a
+        // host name replaces an IP address. A legacy replica reports no such identity.
         let process = |probes: &[Probe], member| {
             let (status, word) = probes.iter().find(|(id, _)| *id == member)?.1?;
             (status.header.member == member).then_some(word.map(|word| word.incarnation))
@@ -158,7 +163,7 @@ impl Change {
         if twice.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(twice)) }
     }
 
-    /// The members that the primary `own` has to ask for their status.
+    /// Returns the members that the primary must ask for their status before the change. `own` is the primary's id.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
         let asks_all = self.check > Check::Nothing || has_non_voting(&self.members);
         if !asks_all && self.added().next().is_none() {
@@ -198,13 +203,13 @@ impl Change {
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
         if state.stored.is_on() && !is_kept {
-            // A new voter must already have the state: removed members may be stopped at once, and a checkpoint does
-            // not contain a state on disk.
+            // At least one voter of the new configuration must already have the application's state on disk. Checkpoints do not contain
+            // that state, and the removed members may be stopped at once.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        // For a member that does not answer, use the features that it last announced. If the set already has non-voting members, an earlier
-        // change has checked the existing members.
+        // Check that the members that did not answer support non-voting members, using the features that they last announced. Skip the
+        // existing members if the set already has non-voting members, because an earlier change has checked them.
         let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
         for member in silent
             .into_iter()
@@ -221,10 +226,11 @@ impl Change {
         Ok(())
     }
 
-    /// Like [`review`](Self::review), for the members that a [wish](crate::Wish) adds or moves. Returns their features.
+    /// Like [`review`](Self::review), for the members that an operator's request (a [`Wish`](crate::Wish)) adds or moves to a new address.
+    /// Returns the feature bits of those members.
     ///
     /// # Errors
-    /// When such a member does not answer under its id, or its release could not read the logs.
+    /// When such a member does not answer with the expected id, or runs a release that cannot read the set's logs.
     pub fn review_newcomers(
         &self,
         state: &NodeState,
@@ -239,7 +245,8 @@ impl Change {
             return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
         }
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
-        // These conditions do not refuse the change, because a stepwise change waits until they are resolved.
+        // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change that is made in steps waits until
+        // that member is ready.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
         if absent.is_empty() || self.check == Check::Nothing {
             Ok(features)
@@ -248,9 +255,9 @@ impl Change {
         }
     }
 
-    /// Returns the replies for a second [`review`](Self::review), or `None` if no second review is needed. `told` lists the members that
-    /// received their [introduction](crate::engine::Engine::introductions), which grants the right to vote. Any other member with a new
-    /// directory may be unable to vote, so its reply is removed.
+    /// Returns the members' status replies for a second [`review`](Self::review), or `None` if none is needed. A member with a new
+    /// directory needs an [introduction](crate::engine::Engine::introductions), which is a message that grants it the right to vote. `told`
+    /// lists the members that have received one. Any other member with a new directory may be unable to vote, so its reply is removed.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
@@ -282,8 +289,8 @@ impl Change {
     /// Submits the change, unless an earlier change that involves non-voting members is still pending. `status` returns the engine's
     /// status.
     ///
-    /// Without that check, the later change could undo the earlier change, because a sole voter stays primary across a change and keeps its
-    /// queue. Sets without non-voting members queue their changes as the legacy library does.
+    /// Without that check, this change could undo the earlier one, because a primary that is the only voter stays primary across a change
+    /// and keeps its queued requests. Sets without non-voting members queue their changes as the legacy library does.
     ///
     /// # Errors
     /// When the replica accepts no change at present.
@@ -297,10 +304,12 @@ impl Change {
         let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
         let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
         let is_watched = is_guarded || follows_one(*last.lock());
-        // Call `status` without the lock: it waits for the event loop, where a diagnostic log handler may be calling this function too.
+        // Do not hold the lock while calling `status`. That call waits for the event loop, where a diagnostic log handler may also be
+        // calling `submit`.
         let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
         let mut last = last.lock();
-        // Allow one change per term. An uncommitted change is dropped when its term ends, so it does not block later terms.
+        // Allow one membership change per `Term` (configuration number and ballot). An uncommitted change is dropped when its term ends, so
+        // it does not block later terms.
         let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
         if (is_guarded || follows_one(*last)) && !is_next {
             return Err(Refused::NotPrimary);
@@ -339,7 +348,8 @@ fn judge(
     };
     absent.retain(|(member, why)| {
         let has_moved = check == Check::Moved && !stays(*member);
-        // `NotFollowing` is ignored for a moved member, because acknowledgements from its new address count only after the change.
+        // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address count only after the change, so
+        // it cannot be seen to follow the primary yet.
         votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
     });
     if check >= Check::Newcomers && !absent.is_empty() {

@@ -168,7 +168,7 @@ impl Families<'_, '_> {
         })
     }
 
-    /// A histogram. Its values are multiplied by `unit`.
+    /// Writes a histogram for each replica. The values are multiplied by `unit`.
     fn histogram<const LOWEST: u32, const BUCKETS: usize>(
         &mut self,
         name: &str,

@@ -8,12 +8,13 @@ use crate::runtime::Runtime;
 use crate::settings::forms::address_of;
 use crate::types::Escaped;
 
-/// A log write or an event loop counts as stuck after this time. A restart would not help a replica that is only slow.
+/// A log write or an event loop counts as stuck after this time. The time is generous, because a restart would not help a replica that is
+/// only slow.
 const STUCK: Duration = Duration::from_secs(10);
 /// An application counts as stuck if it finishes no decree for this long.
 const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
-/// The state of all replicas of a runtime.
+/// The result of a health check of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     /// Why the process needs a restart, one line per replica: the replica has ended or is stuck, or its disk or its application is stuck.

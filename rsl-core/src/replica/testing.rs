@@ -15,10 +15,10 @@ use crate::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachi
 use crate::settings::{Config, ConfigBuilder};
 use crate::types::{Decree, Node};
 
-/// A callback with its identifying arguments.
+/// A recorded call of a callback, with the arguments that identify the call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
-    /// The size of the loaded state, if there was a checkpoint.
+    /// The state was loaded. The field is its size, or `None` if there was no checkpoint.
     Loaded(Option<u64>),
     Before,
     Executed(u64, Vec<u8>, u64),
@@ -37,8 +37,8 @@ pub(super) enum Event {
 
 type Hook = Box<dyn Fn(&Event, &Replica) + Send + Sync>;
 
-/// Records callbacks. The request `b"save"` asks for a checkpoint, `b"block"` waits for [`Recorder::unblock`], and
-/// `b"panic"` panics.
+/// A state machine for tests, which records the callbacks that it receives. The request `b"save"` asks for a checkpoint, `b"block"` waits
+/// for [`Recorder::unblock`], and `b"panic"` panics.
 #[derive(Default)]
 pub(super) struct Recorder {
     /// A function that each callback calls after its event is recorded.
@@ -59,7 +59,7 @@ impl fmt::Debug for Recorder {
 }
 
 impl Recorder {
-    /// A recorder that calls `hook` inside each callback.
+    /// Creates a `Recorder`, the test state machine, which calls `hook` inside each callback.
     pub(super) fn with_hook(hook: impl Fn(&Event, &Replica) + Send + Sync + 'static) -> Recorder {
         let recorder = Recorder::default();
         assert!(recorder.hook.set(Box::new(hook)).is_ok());
@@ -74,7 +74,7 @@ impl Recorder {
         }
     }
 
-    /// Makes the recorder fail when it next loads its state or executes a request.
+    /// Makes this test state machine fail when it next loads its state or executes a request.
     pub(super) fn fail_soon(&self) {
         self.fails.store(true, Ordering::Relaxed);
     }
@@ -107,7 +107,7 @@ impl Recorder {
     }
 }
 
-/// Waits until `done` accepts the recorded events. Fails after a minute.
+/// Waits until `done` returns true for the recorded events. Fails after a minute.
 pub(super) fn wait_for(recorder: &Recorder, done: impl Fn(&[Event]) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut events = recorder.events.lock();
@@ -220,8 +220,8 @@ impl TestDirectory {
         TestDirectory { path, number }
     }
 
-    /// The address of the replica `index`. The middle bytes differ between test processes, and the last ones between
-    /// tests and replicas.
+    /// Returns the loopback address of replica number `index`. The two middle bytes distinguish test processes, and the last byte
+    /// distinguishes tests and replicas.
     pub(super) fn ip(&self, index: u32) -> Ipv4Addr {
         // The last byte of the address distinguishes only 63 tests. For further tests, an offset is added to the process id in the middle
         // bytes.

@@ -1,4 +1,4 @@
-//! The thread that polls the alarm of the application, and submits its requests.
+//! The timer thread that polls the application's `Alarm`, and submits a request to the replica when the alarm is due.
 
 use std::io;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl AlarmTimer {
         self.changed.notify_one();
     }
 
-    /// Starts the thread that submits the requests.
+    /// Starts the thread that submits a request whenever the application's alarm is due.
     pub(super) fn start(self: &Arc<Self>, replica: Replica) -> io::Result<()> {
         let alarm = Arc::clone(self);
         std::thread::Builder::new().name("rsl alarm".to_owned()).spawn(move || alarm.run(&replica)).map(drop)

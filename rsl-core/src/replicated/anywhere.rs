@@ -1,4 +1,4 @@
-//! Writes at any member.
+//! Writes that can be submitted at any member, and not only at the leader.
 
 use std::time::{Duration, Instant};
 
@@ -15,14 +15,15 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write`](Self::write), at any member. The command goes to the leader over the set's own connections, and waits through
-    /// elections. It is applied once at most, and the answer comes when this member has applied it: even [`read_local`](Self::read_local)
-    /// then sees its effect. All members must run this release or a later one. The call ends a quarter of a second after `timeout` at the
-    /// latest, whatever it waits for.
+    /// Like [`write`](Self::write), but can be called on any member. The command is forwarded to the leader over the connections between
+    /// the members. During an election, the call waits for a new leader. The command is applied at most once. The answer is returned after
+    /// this member has applied the command, so even [`read_local`](Self::read_local) then sees its effect. All members must run this
+    /// release or a later one. The call always returns within `timeout` plus a quarter of a second.
     ///
     /// # Errors
-    /// After [`WriteError::NotTaken`] and [`WriteError::Busy`], the command is never applied. [`WriteError::Unknown`] means that the
-    /// timeout expired while a leader had the command or before this member had applied it, or that the leader failed after proposing it.
+    /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied. [`WriteError::Unknown`] means that the timeout
+    /// expired while a leader had the command, or before this member had applied it. That error is also returned if the leader failed after
+    /// proposing the command.
     pub async fn write_anywhere(
         &self,
         command: &A::Command,
@@ -31,8 +32,8 @@ impl<A: Replicable> Replicated<A> {
         self.forward(Kind::Command, command, timeout).await
     }
 
-    /// Like [`write_once`](Self::write_once), at any member. It repeats the request by itself while the outcome is unknown, so the
-    /// failure of a leader only delays it.
+    /// Like [`write_once`](Self::write_once), but can be called on any member. The request is retried automatically while its outcome is
+    /// unknown, so a leader failure only delays the call.
     ///
     /// # Errors
     /// The errors of `write_once` and of `write_anywhere`.

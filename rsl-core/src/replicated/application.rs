@@ -1,12 +1,12 @@
-//! What a service implements.
+//! The traits that a service implements.
 
 use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
 use super::{Codec, Snapshot, StoreResult};
 
-/// A state that is replicated. All members apply the same commands in the same order, so that the state and the command
-/// alone decide the result: no clock, no random number, no file.
+/// The replicated state of a service. All members apply the same commands in the same order. Each result must depend only on the state and
+/// the command, and never on a clock, a random number or a file.
 pub trait Application: Send + Sync + 'static {
     /// The type of the commands that change the state.
     type Command: Codec;
@@ -14,8 +14,8 @@ pub trait Application: Send + Sync + 'static {
     type Answer: Codec;
 
     /// Applies a command. A panic stops every member, and recurs at each restart, until the service is fixed or an operator makes the set
-    /// skip the command. An invalid command needs an answer that says so. [`Applying::current`](super::Applying::current) has the position,
-    /// the time and the version.
+    /// skip the command. So reject an invalid command by returning an answer that reports the error.
+    /// [`Applying::current`](super::Applying::current) has the position, the time and the version.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
 
     /// Writes the state to a checkpoint. No command is applied meanwhile, but reads are answered.
@@ -24,8 +24,8 @@ pub trait Application: Send + Sync + 'static {
     /// After an error there is no new checkpoint, and the replica tries again later.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
 
-    /// Reads what [`save`](Self::save) has written into an application that was just created. The member also calls `load` on a temporary
-    /// application, to verify each checkpoint that it has saved.
+    /// Restores the state from the bytes that [`save`](Self::save) wrote. `self` is a newly created application. The member also calls
+    /// `load` on a temporary application, to verify each checkpoint that it has saved.
     ///
     /// # Errors
     /// After an error, an older checkpoint is loaded.
@@ -37,8 +37,8 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 
-    /// An application that implements [`Timed`] returns `Some(self)`. Its requests then carry a time, which releases without
-    /// [`Timed`] cannot read.
+    /// Return `Some(self)` if the application implements [`Timed`]. Its requests then carry a timestamp, and library releases that predate
+    /// [`Timed`] cannot read them.
     fn timed(&mut self) -> Option<&mut dyn Timed> {
         None
     }
@@ -48,13 +48,14 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 
-    /// The version of this build of the service. Raise it with each change of what commands do, answer or look like. The version of the set
-    /// begins at 0, and rises when all members have a higher version. From then on, a member with a lower version cannot run.
+    /// Returns the version of this build of the service. Raise it whenever the effect, the answer or the encoding of a command changes. The
+    /// set also has a version, which starts at 0 and rises once all members run a higher version. From then on, a member whose version is
+    /// below that of the set cannot run.
     fn service_version(&self) -> u32 {
         0
     }
 
-    /// The version of the set that a command needs. Until the set reaches that version, a write of the command fails with
+    /// Returns the lowest service version that `command` needs. Until the set reaches that version, a write of the command fails with
     /// [`WriteError::TooEarly`](super::WriteError::TooEarly).
     fn required_version(command: &Self::Command) -> u32
     where
@@ -91,17 +92,18 @@ pub trait Timed {
 
 /// A state that can be compared with the states of the other members. A member stops serving if its state contradicts a digest in the log.
 pub trait StateDigest {
-    /// A hash of everything that the commands have changed in the state. It must depend on nothing else, such as the order of a `HashMap`,
-    /// the layout of a file, or the [`Notes`](super::Notes). The log stores the digest, and later builds must compute the same digest for
-    /// the same commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the
-    /// compiler.
+    /// Returns a hash of everything that the commands have changed in the state. The hash must not depend on anything else, such as the
+    /// order of a `HashMap`, the layout of a file, or the [`Notes`](super::Notes). The log stores the digest, and later builds must compute
+    /// the same digest for the same commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may
+    /// change with the compiler.
     ///
-    /// The digest is computed every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is
-    /// applied meanwhile, so a large state should keep its digest up to date in `apply`. Never save such a running digest: let `load`
-    /// compute it again from the loaded data, or the verification of a checkpoint cannot notice what `save` has lost.
+    /// While there are writes, the library calls this every two seconds, or less often if the calls would take more than 1% of the time. No
+    /// command is applied during the call, so an application with a large state should update its digest incrementally in `apply`. Never
+    /// save such a digest, but recompute it in `load` from the loaded data. Otherwise the verification of a checkpoint cannot detect that
+    /// `save` has lost data.
     ///
     /// # Errors
-    /// After an error, this digest is left out, and the member continues.
+    /// After an error, this digest is skipped, and the member continues.
     fn digest(&self) -> StoreResult<u64>;
 
     /// Identifies which of the library's digest algorithms is used. 0 if the service computes the digest itself.

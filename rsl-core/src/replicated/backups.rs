@@ -29,7 +29,8 @@ const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl<A: Replicable> Replicated<A> {
     /// Takes a checkpoint of the present state and returns its file. The other members save the checkpoint and the leader copies it from
     /// them, so that the leader can execute requests meanwhile. Only the leader can make this call. While the disks fail, the replicas try
-    /// again, and the call waits. The file of a state on disk only points to that state.
+    /// again, and the call waits. If the application keeps its state on disk, the checkpoint file only refers to that state and does not
+    /// contain it.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state or to load it again.
@@ -63,8 +64,8 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is replaced
-    /// only when the new one is complete, verified and durable, so its directory needs room for both. A state on disk is written from its
-    /// snapshot, at any member. Only the owner of the new backup file can read it.
+    /// only when the new one is complete, verified and durable, so its directory needs room for both. If the application keeps its state on
+    /// disk, the backup is written from a snapshot, and any member can make this call. Only the owner of the new backup file can read it.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
@@ -130,8 +131,8 @@ pub fn restore_backup(
     restore_backup_with_token(backup, directory, id, members, "")
 }
 
-/// Like [`restore_backup`]. The token is any text, the same for all members. It distinguishes this set from an earlier set that was
-/// restored from the same backup.
+/// Like [`restore_backup`]. `token` can be any text, but must be the same for all members. It distinguishes the new set from an earlier set
+/// that was restored from the same backup.
 ///
 /// # Errors
 /// Like [`restore_backup`].
@@ -145,15 +146,16 @@ pub fn restore_backup_with_token(
     restore_with_token(backup, &member_directory(directory, id)?, member_set(members), token).map(drop)
 }
 
-/// Like [`restore_backup_with_token`], and the new set also has the commands after the backup, up to the cut that `until` names. That
-/// undoes a wrong command, and everything after it. `logs` is the member directory of an old member, or a copy of it, and is only read.
+/// Like [`restore_backup_with_token`], but also restores the commands that were logged after the backup, up to the point given by `until`.
+/// Use this to undo a wrong command and everything after it. `logs` is the member directory of an old member, or a copy of that directory,
+/// and is not modified.
 ///
-/// Returns the first position that is left out. The restored members form one set if this position is the same for all of them, whichever
-/// old member their logs come from. With [`Until::End`] the position may differ, so restore the other members up to the position that the
-/// first restore returned.
+/// Returns the position of the first command that is not restored. The restored members form one set if they all get the same position,
+/// even if their logs come from different old members. With [`Until::End`] the position may differ, so restore the other members up to the
+/// position that the first restore returned.
 ///
 /// # Errors
-/// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not lead from the backup to the cut.
+/// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not cover the range from the backup to `until`.
 pub fn restore_backup_until(
     backup: &Path,
     logs: &Path,

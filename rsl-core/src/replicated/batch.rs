@@ -37,7 +37,8 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
         self.untyped.time().system()
     }
 
-    /// Calls `apply` for each command. Returns the [`Notes`] that must be stored in the same transaction.
+    /// Calls `apply` for each command. Returns the [`Notes`] that the application must store in the same transaction as the effects of the
+    /// commands.
     ///
     /// # Errors
     /// The first error that `apply` returns.

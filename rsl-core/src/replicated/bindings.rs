@@ -1,4 +1,5 @@
-//! What the C ABI needs beyond the public calls. Its applications are chosen at run time, and their commands are bytes.
+//! Functions that the C ABI needs in addition to the public API. An application that uses the C ABI is chosen at run time, and its commands
+//! are plain bytes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,11 @@ pub use super::named::Named;
 pub use crate::node::replicated::Objects;
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
-/// Makes an empty state in memory.
+/// A function that creates an empty in-memory state.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// Starts a member whose state is in memory or on disk. A state in memory needs `create`.
+/// Starts a member whose state is in memory or on disk. If the state is in memory, the caller must pass `create`, which creates an empty
+/// state.
 ///
 /// # Errors
 /// Like [`Replicated::start`].
@@ -37,13 +39,14 @@ pub async fn start<A: Replicable>(
     Replicated::launch(settings, move |memory| Machine::new(first, create, memory)).await
 }
 
-/// Marks the diagnostic log messages of the replica with this number, in the field `log` of their span.
+/// Tags the replica's diagnostic log messages with the given number. It appears in the field `log` of their tracing span.
 #[must_use]
 pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
 }
 
-/// Lets the health check detect, through `stopwatch`, that the thread that completes the replica's calls is stuck.
+/// Adds a `stopwatch` that times the thread that completes the replica's calls. The health check uses it to detect that this thread is
+/// stuck.
 #[must_use]
 pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
@@ -55,7 +58,7 @@ pub fn longest_command<A: Replicable>(member: &Replicated<A>) -> u64 {
     member.0.budget.longest_command
 }
 
-/// Whether the commands of a batch need no check for unknown fields.
+/// Returns true if the commands of `batch` can be decoded without checking for unknown fields.
 #[must_use]
 pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> bool {
     batch.untyped.is_trusted()
@@ -97,7 +100,7 @@ pub async fn write_with_key<A: Replicable>(
     member.forward(Kind::Keyed(key), command, timeout).await
 }
 
-/// Like [`Stream::next`], with the encoded answer.
+/// Like [`Stream::next`], but returns the answer in encoded form.
 ///
 /// # Errors
 /// Like [`Stream::next`].
@@ -131,13 +134,14 @@ pub async fn has_reached<A: Replicable>(
     member.has_reached(position).await
 }
 
-/// Like [`Replicated::watch`], but a `borrow()` of this receiver blocks the member. The caller must release it promptly.
+/// Like [`Replicated::watch`], but the member is blocked while the caller holds the guard from the receiver's `borrow()`. The caller must
+/// drop that guard promptly.
 #[must_use]
 pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progress> {
     member.progress()
 }
 
-/// Like [`Replicated::read`], but also returns the position from which a stream yields the commands after the read.
+/// Like [`Replicated::read`], but also returns a position. A stream that starts there yields the commands that were applied after the read.
 ///
 /// # Errors
 /// Like [`Replicated::read`].

@@ -31,7 +31,7 @@ impl Drop for Share<'_> {
     }
 }
 
-/// A writer that only counts the bytes of a command. Its fields are the count and the limit.
+/// A writer that counts the bytes of a command and discards them. Its fields are the count so far and the maximum length.
 struct Length(u64, u64);
 
 impl Write for Length {
@@ -94,7 +94,7 @@ impl Budget {
         self.after(self.taken.load(Ordering::Relaxed), size).map(drop).ok_or(WriteError::Busy)
     }
 
-    /// Reserves the bytes for a call with these commands.
+    /// Reserves the bytes that these commands need from the memory budget.
     pub(super) fn take<'a, C: Codec>(
         &self,
         commands: impl IntoIterator<Item = &'a C>,

@@ -26,7 +26,7 @@ enum Limit {
 enum Call<T> {
     Waiting(Option<Waker>, Limit),
     Answered(T),
-    /// The caller has given up. The request continues.
+    /// The caller has stopped waiting for the answer, but the request is still being processed.
     Abandoned,
 }
 
@@ -128,13 +128,13 @@ impl<T> Calls<T> {
         callers.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends all calls that are left.
+    /// Completes each pending call with the result of `answer`.
     pub(super) fn end_all(&self, answer: impl Fn() -> T) {
         let left: Vec<usize> = self.0.lock().calls.iter().map(|(number, _)| number).collect();
         self.end(left.into_iter().map(|number| (number, answer())));
     }
 
-    /// Whether a caller waits for its answer.
+    /// Whether any caller is still waiting for an answer.
     pub(super) fn are_awaited(&self) -> bool {
         self.0.lock().calls.iter().any(|(_, call)| matches!(call, Call::Waiting(..)))
     }
@@ -145,7 +145,7 @@ impl<T> Calls<T> {
     }
 }
 
-/// The future answer of a call.
+/// A future that resolves to the answer of a call.
 #[derive(Debug)]
 pub(super) struct Answer<'a, T> {
     calls: &'a Calls<T>,

@@ -36,18 +36,19 @@ impl<A: Replicable> Replicated<A> {
     /// [`cancel_member_change`](Self::cancel_member_change) cancels the change. A call that lists exactly the voters from before the change
     /// cancels it too.
     ///
-    /// The list may have 64 members. A known id at another address is a move: that member has to answer there with its own directory.
+    /// The list may have 64 members. To move an existing member, list its id with a new address. That member must already be running at the
+    /// new address, with its own member directory.
     ///
     /// # Errors
-    /// When a new member does not answer at first, or later for ten minutes, when another change has replaced this one, or when the
-    /// set has no leader. If the outcome is [unknown](WriteError::Unknown), repeat the call.
+    /// When a new member does not answer at first, or later for ten minutes, when another change has replaced this one, or when the set has
+    /// no leader. If the outcome is [unknown](WriteError::Unknown), repeat the call.
     pub async fn set_members(&self, members: Vec<Member>) -> Result<(), ChangeError> {
         self.wish(Edit::Set(member_set(&members).nodes), members).await
     }
 
-    /// Adds a member as [`set_members`](Self::set_members) does, and waits until it is up to date. It has no vote until then, so that it
-    /// cannot stop the set; a [`non_voting`](Member::non_voting) member gets no vote even then. A repeated call resumes an interrupted
-    /// change.
+    /// Adds a member as [`set_members`](Self::set_members) does, and waits until the new member is up to date. Until then the member does
+    /// not vote, so that it cannot stall the set. A [`non_voting`](Member::non_voting) member does not vote afterwards either. A repeated
+    /// call resumes an interrupted change.
     ///
     /// # Errors
     /// Like `set_members`, and when there is such a member already.
@@ -63,10 +64,12 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Promote(id), Vec::new()).await
     }
 
-    /// Removes a member. Its replica stays inactive until it is ended. If the member is the leader, it hands over its leadership first.
+    /// Removes a member from the set. The removed replica keeps running in the inactive role until it is stopped. If the member is the
+    /// leader, it hands over its leadership first.
     ///
     /// # Errors
-    /// Like [`set_members`](Self::set_members), and when there is no such member or no majority of the others works.
+    /// Like [`set_members`](Self::set_members). Also fails if there is no such member, or if the remaining members would have no working
+    /// majority.
     pub async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
         self.wish(Edit::Remove(id), Vec::new()).await
     }
@@ -80,8 +83,8 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Cancel, Vec::new()).await
     }
 
-    /// Hands the leadership to a voting member, when called on the leader or on that member. Returns whether that member leads within ten
-    /// seconds.
+    /// Transfers the leadership to the voting member `id`. Call this on the current leader or on member `id`. Returns whether member `id`
+    /// becomes the leader within ten seconds.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
         let member = self.clone();
         let transfer = move || {
@@ -108,8 +111,8 @@ impl<A: Replicable> Replicated<A> {
         self.wish_with(edit, given, LOADING).await
     }
 
-    /// Requests a membership change, and waits for it. The wait fails if a member that is catching up is unresponsive for the duration
-    /// `silence`. The set still continues the change in that case.
+    /// Requests a membership change, and waits until it is complete. Returns an error if a member that is catching up does not respond for
+    /// the duration `silence`. That error does not cancel the change.
     pub(super) async fn wish_with(
         &self,
         edit: Edit,

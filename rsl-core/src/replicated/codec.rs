@@ -2,10 +2,11 @@
 
 use std::io::{self, Write};
 
-/// How commands and answers become bytes. Every version of the service has to read the commands of the earlier ones, which are in its
-/// log. A command that an earlier version cannot read needs a [version](super::Application::required_version).
+/// Converts commands and answers to and from bytes. Every version of the service must be able to decode the commands of earlier versions,
+/// because those commands remain in the log. A command that an earlier version cannot decode must declare a [required
+/// version](super::Application::required_version).
 ///
-/// For types of `serde`, one line implements it: [`json_codec!`](crate::json_codec).
+/// For `serde` types, [`json_codec!`](crate::json_codec) implements this trait in one line.
 pub trait Codec: Sized + Send + 'static {
     /// Writes the bytes of the value.
     ///
@@ -17,8 +18,8 @@ pub trait Codec: Sized + Send + 'static {
     ///
     /// # Errors
     /// When the bytes are not a valid value. Such a command is not replicated. If a replica with another version of the service cannot read
-    /// a committed command, it stops, because the other members have applied that command. Fail rather than ignore a part of a command, or
-    /// this member would continue with a different state.
+    /// a committed command, it stops, because the other members have applied that command. Fail rather than ignore a part of a command.
+    /// Otherwise this member would continue with a different state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
     /// Checks that `bytes`, the encoding of this command, can be decoded back. Returns the suffix (the seal) to append to `bytes` in the
@@ -133,7 +134,7 @@ macro_rules! json_codec {
     )+};
 }
 
-/// Writes `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
+/// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
 /// `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
 /// The state is saved as JSON, or as CBOR if JSON would not restore it exactly. It may be nested 4,096 levels deep. The digest is the same

@@ -45,7 +45,8 @@ impl ReplicaControl<'_> {
         self.0.change_election_delay(delay);
     }
 
-    /// See [`Replica::unload`]. [`Replicated::shutdown`](super::Replicated::shutdown) hands over the leadership first.
+    /// Stops the replica; see [`Replica::unload`]. To hand over the leadership first, call
+    /// [`Replicated::shutdown`](super::Replicated::shutdown) instead.
     pub fn unload(self) {
         self.0.unload();
     }

@@ -16,10 +16,10 @@ pub enum WriteError {
     /// readings from too few members.
     #[error("no leader has taken the command")]
     NotTaken,
-    /// Too many requests wait. Nothing was executed.
+    /// Too many requests are pending. Nothing was executed.
     #[error("too many requests wait; try again")]
     Busy,
-    /// The command is too large, cannot be encoded, or cannot be read again. Nothing was executed.
+    /// The command is too large, cannot be encoded, or cannot be decoded from its own encoding. Nothing was executed.
     #[error("the command cannot be replicated: {0}")]
     Invalid(io::Error),
     /// The command needs a [version](super::Application::required_version) that not all members have yet. Nothing was executed.
@@ -34,8 +34,8 @@ pub enum WriteError {
     /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
     Stopped,
-    /// The leadership was lost meanwhile, or the call has timed out. The command may have been executed, or may still be. A client that
-    /// numbers its requests can repeat this one.
+    /// The member lost the leadership during the call, or the call timed out. The command may have been executed, or may be executed later.
+    /// A client that numbers its requests can safely repeat the request.
     #[error("the outcome is unknown{}", named(.0))]
     Unknown(Option<Leader>),
     /// A later request of the same client was executed. The set no longer has the answer to this request.
@@ -69,12 +69,13 @@ pub enum WriteError {
          (see docs/RECOVERY.md#a-wrong-clock)"
     )]
     KeyExpired,
-    /// A member runs a release without idempotency keys, or has never been heard from. Nothing was executed.
+    /// Some member runs a release that does not support idempotency keys, or its release is unknown because it has never been heard from.
+    /// Nothing was executed.
     #[error(
         "idempotency keys need this release at every member: one has an earlier release, or has not been heard yet"
     )]
     NoKeysYet,
-    /// The checkpoint was taken, but not copied.
+    /// The checkpoint was taken, but could not be copied to the backup file.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
     /// There is no new checkpoint, because [`save`](super::Application::save) fails, or [`load`](super::Application::load) does not bring
@@ -86,9 +87,10 @@ pub enum WriteError {
 /// What a caller should do after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advice {
-    /// Nothing was executed, and a repeat may succeed: after a pause, or at the leader. In HTTP that is 503.
+    /// Nothing was executed. A retry may succeed after a pause, or if it is sent to the leader. The matching HTTP status is 503.
     Retry,
-    /// The command may have been executed, so only a request with a number or a key can be repeated without harm. In HTTP that is 504.
+    /// The command may have been executed, so a retry is safe only if the request has a request number or an idempotency key. The matching
+    /// HTTP status is 504.
     Unknown,
     /// Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
@@ -170,7 +172,8 @@ pub enum ChangeError {
     /// The request failed with one of the errors that a write can have.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// The member does not exist, exists already or does not answer, or the change would stop the set.
+    /// The membership change failed. The member does not exist, already exists or does not answer, or the change would leave the set unable
+    /// to make progress.
     #[error("{0}")]
     Member(String),
 }

@@ -17,10 +17,10 @@ use crate::replica::timer::Timer;
 /// The usual and the shortest interval between two periodic consistent reads.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// The number of background reads per `max_age` period of `read_recent`. With several reads per period, one slow read does not make the
-/// state count as stale.
+/// How many background reads run within the `max_age` that a caller passed to `read_recent`. There are several, so that one slow read does
+/// not make the state count as stale.
 const READS_PER_AGE: u32 = 4;
-/// After a caller has asked for a small maximum age, the interval between reads stays short for this long.
+/// How long the periodic consistent reads keep their shorter interval after a caller has passed a small `max_age` to `read_recent`.
 const WANTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -31,10 +31,10 @@ pub(super) struct Freshness {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The load count (`Progress::run`) and the start time of the latest successful consistent read. While the load count is unchanged, the
-    /// state contains every write that was acknowledged before that time.
+    /// The latest successful consistent read, as a pair: how many times the state had been loaded (`Progress::run`), and when the read
+    /// began. Until the state is loaded again, it contains every write that was acknowledged before that time.
     current: Option<(u64, Instant)>,
-    /// The smallest maximum age that a caller has asked for recently, and the time of that call.
+    /// The smallest `max_age` that was recently passed to `read_recent`, and the time of that call.
     wanted: Option<(Duration, Instant)>,
     /// The context for the periodic reads. It is `None` before the replica has started and after it has stopped.
     reader: Option<Arc<Reader>>,
@@ -70,7 +70,8 @@ impl Freshness {
         (known.reader, known.timer) = (None, None);
     }
 
-    /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is the state's load count (`Progress::run`).
+    /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is how many times the state had been loaded
+    /// (`Progress::run`).
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
         let known = &mut *self.known.lock();
         known.current = known.current.max(Some((run, begun)));
@@ -79,8 +80,8 @@ impl Freshness {
         }
     }
 
-    /// Returns `None` unless the state was confirmed as up to date within the last `age`. Otherwise returns the state's load count
-    /// (`Progress::run`) at that confirmation.
+    /// If the state was confirmed as up to date within the last `age`, returns how many times it had been loaded by then (`Progress::run`).
+    /// Otherwise returns `None`.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let (mut known, now) = (self.known.lock(), Instant::now());
         let run = known.current.filter(|(_, at)| now.duration_since(*at) <= age).map(|(run, _)| run);
@@ -134,8 +135,8 @@ impl Freshness {
             drop(open);
             if answer.is_ok() {
                 own.confirm(run, begun);
-                // A read confirms freshness only as of its start. After a slow read, for example during an outage, start the next read
-                // immediately.
+                // A read only proves that the state was current when the read began. So after a slow read, for example during an outage,
+                // start the next read immediately.
                 if begun.elapsed() > 2 * interval {
                     own.schedule(&mut own.known.lock(), Instant::now());
                 }

@@ -55,8 +55,8 @@ pub struct Progress {
     pub has_ended: bool,
 }
 
-/// A replicated application. Clones are handles of the same replica; it ends when the last one is dropped, or by
-/// [`shutdown`](Self::shutdown).
+/// A handle to the replica of a replicated application. Clones refer to the same replica. The replica stops when the last handle is
+/// dropped, or when [`shutdown`](Self::shutdown) is called.
 pub struct Replicated<A: Replicable>(pub(super) Arc<Inner<A>>);
 
 pub(super) struct Inner<A: Replicable> {
@@ -134,7 +134,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     })
 }
 
-/// Ends the process when the replica has ended by itself, so that its service manager starts it again.
+/// Arranges for the process to exit if the replica stops without being asked to, so that the service manager restarts the process.
 fn exit_after_failure(replica: Replica) -> std::io::Result<()> {
     let watch = move || {
         if let Some(reason) = replica.wait().filter(|reason| !matches!(reason, StopReason::Unloaded)) {
@@ -152,8 +152,8 @@ fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
 }
 
 impl<A: Application> Replicated<A> {
-    /// Restores the state from the directory and joins the set. `create` makes an application without any state; it is called again when
-    /// the replica loads a checkpoint, and when it verifies a checkpoint that it has saved.
+    /// Restores the state from the directory and joins the set. `create` returns an application with an empty state. The replica calls
+    /// `create` again whenever it loads a checkpoint or verifies one that it has saved.
     ///
     /// # Errors
     /// When the settings are invalid, the directory cannot be used, or the ports are taken.
@@ -175,7 +175,8 @@ impl<A: Application> Replicated<A> {
 
 impl<D: DiskApplication> Replicated<OnDisk<D>> {
     /// Resumes from the application's stored state, and joins the set. If that state is empty or too old, the member then copies the state
-    /// from another member. You may discard the store alone, but never discard the member directory and keep the store.
+    /// from another member. You may delete the store and keep the member directory. Never delete the member directory while keeping the
+    /// store.
     ///
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
@@ -185,7 +186,7 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Starts the replica. The function `machine` is called with the value of the setting `stream_memory`.
+    /// Starts the replica. `machine` creates the `Machine`, and receives the value of the setting `stream_memory` as its argument.
     pub(super) async fn launch(
         settings: Settings,
         machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
@@ -198,7 +199,8 @@ impl<A: Replicable> Replicated<A> {
         };
         let helpers = runtime.clone().filter(is_driven);
         let setup = settings.into_setup()?;
-        // The thread also creates the handle. If the caller abandons the start, the handle is dropped, which ends the replica.
+        // Create the handle on the thread that starts the replica. If the caller stops waiting, the handle is then dropped, which stops the
+        // replica.
         let start = move || {
             let memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
             let machine = within(runtime.as_ref(), || machine(memory));
@@ -225,8 +227,7 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then. Only the
-    /// leader accepts the command; see [`write_anywhere`](Self::write_anywhere). A caller that drops the future does not take the command
-    /// back.
+    /// leader accepts the command; see [`write_anywhere`](Self::write_anywhere). Dropping the future does not cancel the command.
     ///
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
@@ -287,7 +288,7 @@ impl<A: Replicable> Replicated<A> {
         answer_of(call.await)
     }
 
-    /// Hands a request to the replica, with the cookie for its call.
+    /// Registers a call and submits its request to the replica. `cookie` turns the call's number into the request cookie.
     pub(super) fn submit(
         &self,
         request: Bytes,
@@ -310,8 +311,8 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads a state that contains every write that was answered before this call, at any member. One round of messages between the members
-    /// confirms this for many reads at once, and nothing is written.
+    /// Performs a consistent read, and can be called on any member. `read` sees every write that was acknowledged before this call. Many
+    /// reads can share the one round of messages that confirms that the state is current, and nothing is written.
     ///
     /// # Errors
     /// When the [read timeout](Settings::read_timeout) expires first, or the replica has ended.
@@ -350,8 +351,8 @@ impl<A: Replicable> Replicated<A> {
     /// Reads the local state without contacting other members. The state contains every write that was acknowledged more than `max_age`
     /// ago. The call blocks its thread while a batch is applied.
     ///
-    /// A member confirms once a second that it is current, and up to a hundred times a second while callers pass a small `max_age`. So the
-    /// first call with a `max_age` below two seconds may fail at a healthy member.
+    /// A member normally confirms once a second that it is up to date. Only while callers pass a small `max_age` does it confirm more
+    /// often, up to a hundred times a second. So the first call with a `max_age` below two seconds may fail at a healthy member.
     ///
     /// # Errors
     /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when the replica has ended.
@@ -373,15 +374,17 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads whatever state this member has. The state may be of any age, older than at an earlier call, or **the empty object** of a
-    /// member that has a new disk or has failed to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call
-    /// blocks its thread while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the state is loaded.
+    /// Reads whatever state this member has. The state may be arbitrarily stale, and even older than the state that an earlier call saw. It
+    /// may also be **empty**, if the member has a new disk or has failed to load a state. To answer a client, use
+    /// [`read_recent`](Self::read_recent). The call blocks its thread while a batch is applied. With `prove_checkpoints` off, it also
+    /// blocks while a copy of the state is loaded.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }
 
-    /// Waits until this member has applied every write that was acknowledged before this call. Returns the state's load count
-    /// ([`Progress::run`]); the guarantee holds only while that count is unchanged. The first wait stores the read's deadline in `until`.
+    /// Waits until this member has applied every write that was acknowledged before this call. Returns how many times the state has been
+    /// loaded ([`Progress::run`]), because loading it again voids that guarantee. If the call has to wait and `until` is `None`, it stores
+    /// the read's deadline in `until`.
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
@@ -411,7 +414,7 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Waits until the set works and this member is up to date.
+    /// Waits until a consistent read succeeds, which shows that the set is available and this member is up to date.
     ///
     /// # Errors
     /// When the replica ends first.
@@ -431,7 +434,8 @@ impl<A: Replicable> Replicated<A> {
         self.read_state(State::run).await.map(|run| self.0.machine.freshness.confirm(run, begun))
     }
 
-    /// The member that leads the set, as far as this member knows. A member names itself only when it [is the leader](Self::is_leader).
+    /// The member that leads the set, as far as this member knows. This member returns itself only when it [is the
+    /// leader](Self::is_leader).
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         leader_of(&self.0.replica).filter(|leader| leader.id != self.0.replica.node().id || self.is_leader())
@@ -470,14 +474,15 @@ impl<A: Replicable> Replicated<A> {
         Err(ReadError::Stopped)
     }
 
-    /// The role and the position of this member, now and when they change. Holding a `borrow()` of the receiver delays other watchers, but
-    /// not the member.
+    /// Returns a receiver that holds this member's current role and position, and reports changes to them. Holding a `borrow()` of the
+    /// receiver delays other watchers, but not the member.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Progress> {
         self.0.machine.watchers.add(&self.0.machine.progress)
     }
 
-    /// Like `watch`, but a `borrow()` of this receiver blocks the member. The caller must release it promptly.
+    /// Like `watch`, but the member is blocked while the caller holds the guard from the receiver's `borrow()`. The caller must drop that
+    /// guard promptly.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.0.machine.progress.subscribe()
     }
@@ -497,7 +502,7 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.is_closing() || self.has_ended()
     }
 
-    /// The [version](Application::service_version) of the set, as far as this member has applied the log.
+    /// The [version](Application::service_version) of the set, as of the last log entry that this member has applied.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.0.machine.core.version()

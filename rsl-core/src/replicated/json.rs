@@ -1,7 +1,7 @@
 //! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and decoding [V7-53] [V7-60].
 //!
-//! Nothing here names `serde_json`, because its implementations of comparison and sum traits would change type inference in every program
-//! that uses this library. The macros pass in the functions that they need from that crate.
+//! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum traits would change type
+//! inference in every program that uses this library. The macros pass in the functions that they need from that crate.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -16,11 +16,12 @@ use super::print::{Printer, key};
 /// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as white space.
 const SEAL: &[u8] = b" ";
 
-/// Reads any JSON.
+/// A function that parses arbitrary JSON into a `Value`.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 
-/// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The suffix `SEAL` forbids other
-/// builds to drop a field while decoding. It is used only if `wants_seal` is set, which means that the service declares no versions.
+/// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The suffix `SEAL` makes decoding
+/// fail in any build of the service that would drop a field. `SEAL` is used only if `wants_seal` is set, which means that the service
+/// declares no versions.
 ///
 /// # Errors
 /// When the bytes do not decode to the same value.
@@ -32,8 +33,8 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
         if written.hash == print(&copy, Printer::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
-        // Compare again without the fields that were decoded as defaults, because the type may skip them on purpose. Such a command gets no
-        // `SEAL`, which would forbid the members to drop those fields.
+        // Compare again without the fields that were decoded as defaults, because the type may skip them on purpose. Do not append the
+        // `SEAL` suffix to such a command, because that suffix makes decoding fail if any field is dropped.
         let blanks = RefCell::default();
         print(&copy, Printer::NotingBlanks(&blanks))?;
         let without = Printer::Without(&blanks.borrow());
@@ -59,7 +60,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
 ) -> io::Result<()> {
     let Some(bytes) = bytes.strip_suffix(SEAL) else { return Ok(()) };
     let mut again = Vec::with_capacity(bytes.len());
-    // Encoding fails for a variant that the type still reads but no longer writes.
+    // Skip the check if re-encoding gives the same bytes, or if it fails. It fails for a variant that the type can still deserialize but no
+    // longer serializes.
     if command.encode(&mut again).is_err() || again == bytes {
         return Ok(());
     }
@@ -72,8 +74,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     if lost.is_empty() {
         return Ok(());
     }
-    // A field can also look lost because the type deserializes it but never serializes it. To detect this case, give the field a value that
-    // fits no type. Decoding then fails only if the type reads the field.
+    // A field also appears to be lost if the type deserializes it but never serializes it. To detect this case, replace the field's value
+    // with one that is invalid for every Rust type, and decode again. Decoding fails only if the type reads the field.
     let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
     let (mut spoiled, mut name) = (Vec::new(), None);
     for (piece, text) in pieces(bytes) {

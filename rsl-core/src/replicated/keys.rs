@@ -9,11 +9,11 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Key, Kind};
 
 const LONGEST_KEY: usize = 1024;
-/// The shortest retention of a key. The members' clocks may differ by this much, so a shorter retention could expire before the request
-/// arrives.
+/// The shortest time for which an idempotency key is retained. The members' clocks may differ by this much, so a shorter retention could
+/// expire before the request arrives.
 const SHORTEST_RETENTION: Duration = Duration::from_secs(1);
 
-/// The hash of a key, and its retention in microseconds.
+/// Validates an idempotency key. Returns the key's hash, and how long to keep the key, in microseconds.
 fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteError> {
     let invalid = |why: String| Err(WriteError::Invalid(io::Error::new(io::ErrorKind::InvalidInput, why)));
     if key.is_empty() {
@@ -31,9 +31,10 @@ fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteErro
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. For `retention` from the
-    /// start of the first call, and for a second at least, a repeat at any member gets the first answer. Later the key counts as new.
-    /// A repeat counts when it reaches the log, so the retention has to cover the timeouts of all attempts.
+    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. The set remembers the key for
+    /// `retention` (at least one second), measured from the start of the first call. During that time, a retry at any member gets the
+    /// answer of the first call. Afterwards the key is treated as new. A retry must reach the log within that time, so `retention` has to
+    /// cover the timeouts of all attempts.
     ///
     /// All members must run this release or a later one. After the first such write, an earlier release cannot follow the set any more.
     ///

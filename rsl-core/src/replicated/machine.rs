@@ -47,7 +47,7 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) freshness: Arc<Freshness>,
     /// An orderly stop has begun, so no further request is submitted.
     is_closing: AtomicBool,
-    /// The alarm timer, if the application keeps time.
+    /// The timer for the application's alarm, or `None` if the application does not use the time of the set.
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The instant from which the clock of `core` counts.
     created: std::time::Instant,
@@ -60,7 +60,7 @@ pub(super) struct Machine<A: Replicable> {
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) watchers: Watchers,
-    /// Signals each event that may change which member this member considers the leader.
+    /// Notifies watchers whenever this member's view of who is the leader may have changed.
     pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
@@ -109,7 +109,8 @@ impl<A: Replicable> Machine<A> {
     }
 
     fn change_progress(&self, change: impl FnOnce(&mut Progress)) {
-        // Notifying takes time even without a watcher, so skip it then. The value is still changed, for watchers that subscribe later.
+        // Skip the notification if nobody is watching, because it would still cost time. Update the value in any case, for watchers that
+        // subscribe later.
         self.progress.send_if_modified(|progress| {
             change(progress);
             self.progress.receiver_count() > 0
@@ -121,8 +122,8 @@ impl<A: Replicable> Machine<A> {
         self.is_closing.store(true, Ordering::SeqCst);
     }
 
-    /// Whether an orderly stop has begun. A call is registered before it checks this flag, so either the stop sees the call, or the call
-    /// sees the stop.
+    /// Whether an orderly stop has begun. Each call registers itself before it checks this flag. So either the stopping code finds the
+    /// registered call, or the call finds the flag set.
     pub(super) fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::SeqCst)
     }
@@ -142,7 +143,8 @@ impl<A: Replicable> Machine<A> {
         newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
     }
 
-    /// Returns the number of the call whose request has ended, and frees the request's slot if it has one.
+    /// Returns the number of the call that submitted a finished request. If the request holds a permit of `numbered_slots`, releases that
+    /// permit.
     fn end_request(&self, cookie: Cookie) -> Option<usize> {
         if cookie.0 & HAS_SLOT != 0 {
             self.numbered_slots.add_permits(1);
@@ -160,7 +162,7 @@ impl<A: Replicable> Machine<A> {
         if answers.is_empty() {
             return;
         }
-        // Wake a single caller directly, because waking the helper task would take just as long.
+        // If there is only one caller, wake it directly, because waking the helper task would take just as long.
         let unsent = match self.ends_calls.as_ref().filter(|_| answers.len() > 1) {
             // Sending fails if the async runtime has ended. This thread then completes the calls itself.
             Some(ends_calls) => ends_calls.send(answers).err().map(|unsent| unsent.0),
@@ -271,7 +273,8 @@ fn end_calls<T: Send + 'static>(
     sender
 }
 
-/// The queue of the task that completes calls. Answers that are still queued when the runtime ends are delivered on drop.
+/// The answers that are queued for the task that completes calls. If the async runtime shuts down, dropping this value delivers the
+/// remaining answers.
 struct Given<T> {
     answers: mpsc::UnboundedReceiver<Answers<T>>,
     calls: Arc<Calls<Outcome<T>>>,
@@ -286,7 +289,7 @@ impl<T> Drop for Given<T> {
     }
 }
 
-/// The cookie of a call's request. Cookie 0 means that nobody waits.
+/// Returns the request cookie for the call with this number. Cookie 0 is reserved for requests that no caller waits for.
 pub(super) const fn cookie_of(call: usize) -> Cookie {
     Cookie(call as u64 + 1)
 }
@@ -316,7 +319,8 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
-        // Publish the new load count, `run`. Reads that were interrupted by the restart wait for this change, and then retry.
+        // Publish `run`, which counts how often the state has been loaded. Reads that the restart interrupted wait for this count to
+        // change, and then retry.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());

@@ -12,9 +12,9 @@ impl<A: Replicable> Replicated<A> {
     /// applied.
     ///
     /// # Errors
-    /// If [`WriteError::is_not_executed`], none of the commands was executed. After [`WriteError::Unknown`] any number of the first
-    /// commands may be executed. The commands count against `queue_limit` together, and are [`WriteError::Invalid`] if they exceed both
-    /// that limit and `max_message_size`.
+    /// If [`WriteError::is_not_executed`], none of the commands was executed. After [`WriteError::Unknown`], any prefix of `commands` may
+    /// be executed. The commands count against `queue_limit` together, and are [`WriteError::Invalid`] if they exceed both that limit and
+    /// `max_message_size`.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
         let _share = self.share(commands)?;
         let mut requests = Vec::with_capacity(commands.len());
@@ -33,7 +33,7 @@ impl<A: Replicable> Replicated<A> {
         // Await the last call first, so that the caller is woken only once.
         let mut answers = Vec::with_capacity(calls.len());
         for call in calls.into_iter().rev() {
-            // Whatever error this command has, earlier commands may have been executed, so the outcome is unknown.
+            // Report any error as an unknown outcome, because the earlier commands of this call may have been executed.
             answers.push(answer_of(call.await).map_err(|_| WriteError::Unknown(self.leader()))?);
         }
         answers.reverse();

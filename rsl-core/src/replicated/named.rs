@@ -7,15 +7,16 @@ use super::{Member, Settings};
 use crate::settings::{ALL, Group, Setting, check, letters};
 use crate::types::MemberId;
 
-/// The settings that belong to a single member. A test set chooses them itself.
+/// The names of the settings that are specific to one member. A test set chooses their values itself.
 const OWN: [&str; 7] =
     ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
 
-/// The .NET binding passes this name if it carries out `stop_host` itself. The library then never ends the process for that setting.
-/// Passing `stop_host` as off would not do, because the environment overrides it.
+/// The .NET binding passes a setting with this name if it implements `stop_host` itself. The library then never ends the process because of
+/// `stop_host`. The binding cannot simply turn `stop_host` off, because an environment variable could override that.
 const BINDING_STOPS_HOST: &str = "binding_stops_host";
 
-/// Settings by name. If a name occurs twice, the later value counts. Each error begins with the name as it was written.
+/// A list of settings, as pairs of name and value. If a name occurs twice, the later value wins. Each error message begins with the
+/// setting's name as the user wrote it.
 #[derive(Clone, Debug)]
 pub struct Named(Vec<(String, String)>);
 
@@ -24,6 +25,8 @@ fn is_among(names: &[&str], name: &str) -> bool {
 }
 
 impl Named {
+    /// Validates and stores the given (name, value) pairs.
+    ///
     /// # Errors
     /// When a name is unknown, or a setting from the settings table has an invalid value.
     pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
@@ -72,10 +75,10 @@ impl Named {
         directory.ok_or_else(|| "directory is not set: it names where the member keeps its files".to_owned())
     }
 
-    /// Makes the directory for a state on disk, unless it exists.
+    /// Creates the directory of the application's store if it does not exist, and returns its path.
     ///
     /// # Errors
-    /// When the parent of the store or of `directory` is missing: a volume may not be mounted yet.
+    /// When the parent directory of the store or of the data directory is missing, for example because a volume is not mounted yet.
     pub fn make_store(&self) -> Result<PathBuf, String> {
         let (directory, id) = (self.directory()?, self.id()?);
         let store = self.text("store").map_or_else(|| directory.join(format!("{id}.store")), PathBuf::from);
@@ -106,7 +109,7 @@ impl Named {
         Ok(self.get("members", list)?.unwrap_or_default())
     }
 
-    /// All settings of a member. The founders of the set wait for each other, unless a setting says otherwise.
+    /// Builds the complete `Settings` of a member. The founders of a new set wait for each other, unless a setting says otherwise.
     ///
     /// # Errors
     /// When a setting is missing or wrong.
@@ -137,7 +140,7 @@ impl Named {
     /// Returns the data directory, the member id and the member list with which a backup is restored.
     ///
     /// # Errors
-    /// When a member with these settings would fail to start, or would miss the restored files and create an empty set.
+    /// When a member with these settings would fail to start, or would not find the restored files and would create an empty set instead.
     pub fn for_restore(&self) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
         let setup = self.settings()?.into_setup().map_err(|error| error.to_string())?;
         if !setup.config().member_id_in_working_dir {
@@ -156,7 +159,7 @@ impl Named {
     /// Returns a function that applies these settings to the members of a test set.
     ///
     /// # Errors
-    /// When a setting belongs to a single member.
+    /// When a setting is specific to one member. A test set chooses such settings itself.
     pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
         match self.0.iter().find(|(name, _)| is_among(&OWN, name)) {
             Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),

@@ -8,11 +8,13 @@ use std::time::SystemTime;
 use super::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest};
 use crate::node::replicated::Store;
 
-/// Any error of an application's store. The error stops only this member, and no data is lost.
+/// The result of an operation on the application's store. An error of any type can be returned. It stops only this member, and no data is
+/// lost.
 pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A state in a database or other files of the application, for [`Replicated::start_on_disk`](super::Replicated::start_on_disk).
-/// As with an [`Application`](super::Application), the state and the batch alone decide each result.
+/// An application that keeps its state in a database or in its own files. Start it with
+/// [`Replicated::start_on_disk`](super::Replicated::start_on_disk). As with an [`Application`](super::Application), the state and the batch
+/// alone decide each result.
 ///
 /// Besides its own data, the application stores a small table of [`Notes`], which record how far it has applied the log. After a restart,
 /// the member reads the notes and applies only the later commands. The log is deleted up to the point that is durable in the store. The
@@ -24,8 +26,8 @@ pub trait DiskApplication: Send + Sync + 'static {
     type Answer: Codec;
 
     /// Applies a batch with [`Batch::run`], and stores the [`Notes`] that `run` returns in the same transaction. The transaction need not
-    /// be durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. An invalid
-    /// command needs an answer that says so, not an error.
+    /// be durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. Report an
+    /// invalid command in its answer, and do not return an error for it.
     ///
     /// # Errors
     /// When the store fails.
@@ -37,7 +39,8 @@ pub trait DiskApplication: Send + Sync + 'static {
     /// When the store fails.
     fn sync(&mut self, notes: Notes) -> StoreResult<()>;
 
-    /// Returns the value of the [`Notes`] that was last stored under this key.
+    /// Reads one entry of the [`Notes`], the table that the application stores for the library. Returns the value that was last stored
+    /// under `key`.
     ///
     /// # Errors
     /// When the store fails.
@@ -86,7 +89,7 @@ pub trait DiskApplication: Send + Sync + 'static {
     }
 }
 
-/// A [`DiskApplication`] inside a [`Replicated`](super::Replicated). Reads reach it through `Deref`.
+/// Wraps a [`DiskApplication`] for use in a [`Replicated`](super::Replicated). Reads access the application through `Deref`.
 #[derive(Debug)]
 pub struct OnDisk<D>(pub(crate) D);
 

@@ -10,7 +10,8 @@ use serde::ser::{self, Serialize};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Print {
     pub(super) hash: u64,
-    /// The value looks like a default: zero, empty, `None`, a variant without data, or made of such values.
+    /// Whether the value looks like a default. That is true for zero, an empty value, `None`, a variant without data, and any value that
+    /// consists only of these.
     is_blank: bool,
     /// JSON writes the value as `null`.
     is_null: bool,
@@ -21,13 +22,15 @@ pub(super) struct Print {
 /// The serializer that hashes a value. Each variant hashes for a different purpose.
 #[derive(Clone, Copy)]
 pub(super) enum Printer<'a> {
-    /// Hashes the whole value, to compare a command with its decoded copy. The order within sets is ignored.
+    /// Hashes the whole value, to compare a command with its decoded copy. The order of the elements in collections such as `HashSet` is
+    /// ignored.
     Whole,
-    /// Like `Whole`, and also collects the keys of the fields that look like defaults.
+    /// Like `Whole`, and also collects the hashed names of the fields that appear to have default values.
     NotingBlanks(&'a RefCell<HashSet<u64>>),
-    /// Like `Whole`, but ignores the values of the fields with these keys.
+    /// Like `Whole`, but ignores the value of each field whose hashed name is in this set.
     Without(&'a HashSet<u64>),
-    /// Collects a (key, value) pair of hashes for each scalar other than `null`. The second field is the hash of the nearest enclosing key.
+    /// For each scalar other than `null`, collects the hash of its key and the hash of its value. The variant's second field is the hash of
+    /// the nearest enclosing key.
     Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
 }
 
@@ -86,7 +89,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// A value with several parts.
+/// Hashes a compound value, such as a struct, a list or a map, one element at a time.
 pub(super) struct Parts<'a> {
     printer: Printer<'a>,
     print: Print,

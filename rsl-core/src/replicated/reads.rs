@@ -17,7 +17,7 @@ const MOST: usize = 4096;
 /// the processor's cache.
 const PORTION: usize = 128;
 
-/// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this takes no system call.
+/// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this makes no system call.
 async fn give_way() {
     let mut has_given_way = false;
     let once = |context: &mut Context<'_>| {
@@ -37,8 +37,8 @@ pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
     calls: Arc<Calls<Answer>>,
-    /// The channel to the helper task that batches reads. It carries the call number of each new read. It is `None` if no suitable tokio
-    /// runtime is available.
+    /// The channel to the helper task that batches reads. For each new read, it carries the number that identifies the read in `calls`. It
+    /// is `None` if no suitable tokio runtime is available.
     begun: Option<mpsc::UnboundedSender<usize>>,
 }
 
@@ -104,8 +104,8 @@ impl Drop for Group {
     }
 }
 
-/// The queue of reads that are not yet in a `Group`. When the runtime shuts down, only the reads in this queue are completed here.
-/// Completing a grouped read as well could answer a later read that reuses its call number.
+/// The queue of reads that are not yet in a `Group`. When the tokio runtime shuts down and drops the queue, it completes only these reads.
+/// A `Group` completes its own reads. Completing one of those twice could answer a later read that reuses the same number in `calls`.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<Answer>>,
@@ -141,7 +141,8 @@ impl Begun {
             let runtime = runtime.clone();
             // If the replica refuses the query, it drops `group`. Each read of the group then sends its own query.
             let _ = replica.when_current(timeout, move |answer| {
-                // Complete the reads in a task, because waking the callers from inside the runtime is much cheaper than from this thread.
+                // Complete the reads in a task, because waking the callers from inside the tokio runtime is much cheaper than from this
+                // thread.
                 runtime.spawn(group.end_in_portions(answer));
             });
         }

@@ -27,9 +27,9 @@ pub enum SettingsError {
     /// The id of a member is invalid.
     #[error("member {id:?}: {error}")]
     Id {
-        /// The id.
+        /// The invalid id.
         id: String,
-        /// The reason.
+        /// Why the id is invalid.
         error: MemberIdError,
     },
     /// The address of a member is invalid.
@@ -53,7 +53,7 @@ pub enum StartFailure {
     /// The state could not be restored, or the ports could not be opened.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The system has no thread left, or the creation of the application has panicked.
+    /// A thread could not be spawned, or the code that creates the application has panicked.
     #[error("the thread of the start has failed: {0}")]
     Thread(std::io::Error),
 }
@@ -72,11 +72,11 @@ impl Member {
         crate::settings::forms::member_entries(text, |_| false).iter().map(|entry| member(entry)).collect()
     }
 
-    /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the next port, or the
-    /// learn port in `HOST:PORT:LEARNPORT`. Every member needs an id and ports of its own. An IPv6 address stands in brackets.
+    /// Creates a member with an id of your choice, and an address `HOST:PORT` where the other members reach it. Its learn port is `PORT` +
+    /// 1, unless you write `HOST:PORT:LEARNPORT`. Every member needs its own id and ports. Write an IPv6 address in brackets.
     ///
-    /// The replica listens on that address, or on loopback for `localhost`. With another name it listens on all IPv4 addresses,
-    /// unless the setting `listen` says otherwise.
+    /// If `HOST` is an IP address, the replica listens on that address. For `localhost` it listens on loopback, and for any other host name
+    /// on all IPv4 addresses. The setting `listen` overrides all three cases.
     ///
     /// # Errors
     /// When the id or the address is invalid.
@@ -93,8 +93,8 @@ impl Member {
     }
 
     /// Sets where clients reach the member, for instance a URL. While the member leads, the other members refer clients to this address.
-    /// The address that a member is given for itself at its start takes precedence. Until the member has announced that address, the
-    /// address in the list of members is used.
+    ///
+    /// A member announces the client address that it was started with. From then on, that address overrides the one in the list of members.
     #[must_use]
     pub fn with_client_address(mut self, address: impl Into<String>) -> Member {
         self.client = address.into().replace(['\n', '\r'], " ");
@@ -153,7 +153,8 @@ pub struct Settings {
     own: Member,
     members: Option<Vec<Member>>,
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
-    /// Whether the replica is started on the library's own async runtime, which always runs its tasks.
+    /// Whether the replica is started on the library's own async runtime. That runtime is always running, so tasks spawned on it cannot
+    /// stall.
     pub(super) has_own_runtime: bool,
 }
 
@@ -167,8 +168,8 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Member `id` of a set with these first members. `directory` holds the files. Every member gets the same list. Once the directory
-    /// holds a stored list of members, the given list is ignored.
+    /// Creates the settings for member `id` of a set with the given founders. `directory` holds the member's files. Give every founder the
+    /// same list. Once the directory holds a stored list of members, the given list is ignored.
     ///
     /// # Errors
     /// When the id is invalid or not in the list.
@@ -241,7 +242,8 @@ impl Settings {
         self
     }
 
-    /// Sets how long a read waits in all: for a majority, and for this member to catch up or to restart in place. Default 30 s.
+    /// Sets the total timeout of a read. It covers the wait for a majority, and the wait for this member to catch up or to restart in
+    /// place. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
         self.config.0.read_timeout = timeout;
@@ -256,7 +258,7 @@ impl Settings {
         self
     }
 
-    /// Ends the process with the exit code 1 when the member ends by itself, so that its service manager starts it again.
+    /// Sets whether the process exits with code 1 when the member stops by itself, so that a service manager can restart the process.
     #[must_use]
     pub const fn stop_host(mut self, stops: bool) -> Settings {
         self.config.0.stop_host = stops;

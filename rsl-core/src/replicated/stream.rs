@@ -40,19 +40,19 @@ pub enum StreamError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
-    /// This member has not been current for the [read timeout](super::Settings::read_timeout): it is cut off or removed, or the set has no
-    /// majority. Call again, or continue at another member.
+    /// This member has not been up to date for the length of the [read timeout](super::Settings::read_timeout): it is cut off or removed,
+    /// or the set has no majority. Call again, or continue at another member.
     #[error("this member has not been up to date for the time of a read: continue at another member")]
     TimedOut,
 }
 
-/// The commands that a member applies, in order and each once.
+/// A stream of the commands that a member applies. It yields each command once, in log order.
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
     /// The position of the next command to decode. Commands that are decoded but not yet returned are buffered in `ready`.
     next: Position,
-    /// The identity hash that was encoded in the starting position, if any. It is cleared once it has been verified against this member's
+    /// The hash of a set's identity, if the stream's starting position contained one. It is cleared once it is known to match this member's
     /// set.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
@@ -75,7 +75,7 @@ impl<A: Replicable> Stream<A> {
             return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
         }
         self.history = None;
-        // Wait before reporting a timeout, so that a caller that retries does not get the next error at once.
+        // Wait at least once before reporting a timeout. Otherwise a caller that retries would get the next timeout immediately.
         let mut has_waited = false;
         loop {
             if let Some(applied) = self.ready.pop_front() {

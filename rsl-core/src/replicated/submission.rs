@@ -1,4 +1,5 @@
-//! Turns a command into a request, once the set has the version that the command needs and this member knows the time of the set.
+//! Encodes a command as a request for the replica. This first waits until the set runs the version that the command needs, and until this
+//! member knows the time of the set.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -18,8 +19,8 @@ const AT_LEADER: Duration = Duration::from_secs(3);
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 impl<A: Replicable> Replicated<A> {
-    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds the reservation until it
-    /// ends.
+    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds the reservation until the
+    /// write ends.
     pub(super) fn share<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,

@@ -1,4 +1,5 @@
-//! A stream of commands and their answers, which reads the state again whenever it cannot continue.
+//! A subscription is a stream of commands and their answers. Whenever the next command is no longer available, it yields the current state
+//! instead.
 
 use std::fmt;
 
@@ -15,7 +16,7 @@ pub enum Update<State, Command, Answer> {
     Applied(Applied<Command>, Option<Answer>),
 }
 
-/// The state of a set, and then each change of it. See [`Replicated::subscribe`].
+/// Yields the state of a set, and then each change to that state. See [`Replicated::subscribe`].
 pub struct Subscription<A: Replicable, Read> {
     member: Replicated<A>,
     read: Read,
@@ -29,11 +30,12 @@ impl<A: Replicable, Read> fmt::Debug for Subscription<A, Read> {
 }
 
 impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
-    /// Waits for the next update, also through elections. Dropping the future loses no update.
+    /// Waits for the next update, and keeps waiting during elections. Dropping the future loses no update.
     ///
     /// # Errors
-    /// [`ReadError::TimedOut`] when this member has not been current for the [read timeout](super::Settings::read_timeout). Call again, or
-    /// continue at another member. Also when the replica has ended.
+    /// [`ReadError::TimedOut`] when this member has not been up to date for the length of the [read
+    /// timeout](super::Settings::read_timeout). In that case, call again or continue at another member. The call also fails when the
+    /// replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
         if let Some(from) = self.stream.as_ref().map(Stream::position)
             && !self.member.has_reached(from).await?
@@ -55,8 +57,8 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
         Ok(Update::State(state))
     }
 
-    /// The position from which this subscription can be resumed at any member. `None` if the next update is the state. Keep both numbers as
-    /// they are, because the index also encodes the identity of the set.
+    /// The position from which this subscription can be resumed at any member. `None` if the next update is the state. Do not modify the
+    /// position's decree or index, because the index also encodes the identity of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.stream.as_ref().map(Stream::named_position)

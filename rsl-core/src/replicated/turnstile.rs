@@ -16,7 +16,8 @@ const OPEN: Duration = Duration::from_millis(50);
 /// cheaper than an async wake-up.
 const SHORT: Duration = Duration::from_millis(1);
 
-/// A guard that each woken read holds. The execution thread waits up to `OPEN` for all tickets to be dropped.
+/// A guard that a read holds after it has been woken. The execution thread waits until all these guards are dropped, but no longer than the
+/// duration `OPEN`.
 pub(super) type Ticket = mpsc::Sender<()>;
 
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Turnstile {
         ticket
     }
 
-    /// Returns a guard, which the caller must hold whenever it locks the state for a change.
+    /// Returns a guard that wakes the waiting reads when it is dropped. Hold the guard whenever the state is locked for a change.
     pub(super) const fn close(&self) -> Closed<'_> {
         Closed(self)
     }

@@ -1,4 +1,4 @@
-//! A journal in use: it makes the records of all its waiting logs durable with one write and one sync.
+//! An open journal. It makes the pending entries of all logs that use it durable with one write and one sync.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,14 +23,14 @@ pub(crate) trait Journaled: Send + Sync {
     /// Writes the waiting records to the log and adds them to the journal.
     fn add_to(&self, journal: &mut Journal, key: JournalKey);
 
-    /// Tells the log whether the journal has committed the records that `add_to` added.
+    /// Tells the log whether the journal succeeded in making durable the log entries that `add_to` added.
     fn committed(&self, result: Result<(), &io::Error>);
 
     /// Tells the log that the journal cannot make the log's records durable.
     fn failed(&self, error: &io::Error);
 }
 
-/// The journal of a runtime, or that of one replica.
+/// An open journal, which is either shared by the replicas of a runtime or private to one replica.
 pub(crate) struct OpenJournal {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -50,7 +50,7 @@ pub(crate) struct OpenJournal {
 
 #[derive(Default)]
 struct Queue {
-    /// The logs with waiting records, each once.
+    /// The logs that have records to add to the journal. Each log appears only once.
     waiting: Vec<(JournalKey, Arc<dyn Journaled>)>,
     /// The keys of the replicas that have stopped cleanly since the last commit.
     left: Vec<JournalKey>,
@@ -98,7 +98,7 @@ impl OpenJournal {
         self.directory == directory && Arc::ptr_eq(&self.disk, disk)
     }
 
-    /// Whether the journal has released its directory after an error.
+    /// Whether the journal has failed, and has therefore unlocked its directory.
     pub(super) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::SeqCst)
     }
@@ -117,7 +117,8 @@ impl OpenJournal {
         self.queue.lock().members.insert(key, member);
     }
 
-    /// Commits the waiting records of a log: soon if the journal is shared, else before this returns.
+    /// Makes the pending records of a log durable. A shared journal does this asynchronously. An unshared journal does it before this call
+    /// returns.
     pub(crate) fn submit(&self, key: JournalKey, member: Arc<dyn Journaled>) {
         self.queue.lock().waiting.push((key, member));
         self.commit();
@@ -168,8 +169,8 @@ impl OpenJournal {
             }
             self.has_failed.store(true, Ordering::SeqCst);
         }
-        // Drop the reference to each log right after reporting its result. The reference keeps the log's directory locked, which would
-        // block an immediate restart of that replica.
+        // Drop the reference to each log right after telling that log the result of the commit. The reference keeps the log's directory
+        // locked, which would block an immediate restart of the log's replica.
         wake_together(|| {
             waiting.into_iter().for_each(|(_, member)| member.committed(committed.as_ref().copied()))
         });
@@ -192,8 +193,8 @@ impl OpenJournal {
         waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
-        // Rotate the journal file while the write still counts as in progress. Rotation may block the loop's thread, and the second thread
-        // takes over a blocked loop only during a write.
+        // Rotate the journal file while the write still counts as in progress. Rotation may block the thread that runs the replica's event
+        // loop, and a standby thread takes over a blocked loop only during a write.
         if !self.is_shared() {
             self.rotate(files);
         }
@@ -221,7 +222,7 @@ impl StartJournal for OpenJournal {
     }
 }
 
-/// Releases a full journal file on a worker thread.
+/// Makes a full journal file reusable, by syncing the logs that have records in it on a worker thread.
 struct OnWorker<'a> {
     journal: &'a OpenJournal,
     releasing: &'a mut Option<Receiver<SpareJournal>>,

@@ -12,10 +12,10 @@ use parking_lot::{Condvar, Mutex};
 
 /// The maximum number of waiting lines.
 const QUEUE: usize = 4096;
-/// The thread reports that it is idle after this time without a line.
+/// If no line arrives for this long, the writing thread reports `LogWork::Idle`.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The work of the thread.
+/// One event for the thread that writes the diagnostic log.
 #[derive(Debug)]
 pub enum LogWork<T> {
     /// A line, and the number of lines before it that were lost because the queue was full.
@@ -48,7 +48,7 @@ struct Progress {
 }
 
 impl<T: Send + 'static> LogThread<T> {
-    /// Starts the thread. It calls `write` for all work.
+    /// Starts the thread, which calls `write` for each `LogWork` event.
     ///
     /// # Errors
     /// When the system cannot create the thread.
@@ -58,16 +58,15 @@ impl<T: Send + 'static> LogThread<T> {
         let theirs = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
             run(&lines, &theirs, write);
-            // Count one extra line to signal that `run` has dropped `write`. That drop may block, so `join` waits for this signal with a
-            // timeout.
+            // Increment the count of written lines once more, to signal that `run` has returned and has dropped the `write` closure.
+            // Dropping the closure may block, so `join` waits for this signal with a timeout.
             *theirs.written.lock() += 1;
             theirs.changed.notify_all();
         })?;
         Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress, thread })
     }
 
-    /// Queues a line and waits until it is written, for at most `patience`. It does not wait if writing already
-    /// hangs.
+    /// Queues a line and waits until it is written, for at most `patience`. Does not wait if an earlier write is already stuck.
     pub fn write(&self, line: T, patience: Duration) {
         let number = {
             let mut queue = self.queue.lock();
@@ -102,7 +101,7 @@ impl<T: Send + 'static> LogThread<T> {
 }
 
 impl Progress {
-    /// Returns whether `number` lines were written in time.
+    /// Waits until `number` lines have been written in total, for at most `patience`. Returns false on a timeout.
     fn wait(&self, number: u64, patience: Duration) -> bool {
         let mut written = self.written.lock();
         let is_late =

@@ -30,7 +30,7 @@ use crate::threads::event_loop::EventLoops;
 use crate::threads::{Threads, Workers};
 
 /// Whether the replicas of a runtime share their threads. A single replica is fastest with its own threads, and many replicas are fastest
-/// with shared threads. [`Setup::shared_threads`](crate::replica::Setup::shared_threads) decides for a single replica.
+/// with shared threads. [`Setup::shared_threads`](crate::replica::Setup::shared_threads) overrides this choice for an individual replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sharing {
@@ -79,7 +79,7 @@ impl fmt::Debug for Runtime {
 }
 
 impl Runtime {
-    /// A runtime without replicas.
+    /// Creates a runtime that has no replicas yet.
     #[must_use]
     pub fn new(sharing: Sharing) -> Runtime {
         let threads = Arc::default();
@@ -112,7 +112,8 @@ impl Runtime {
     /// Unloads all replicas of the runtime, ends its threads and releases its journals. No replica starts on it afterwards.
     ///
     /// # Errors
-    /// The error lists what still runs after `timeout`: a callback or a disk may hang. The call may be repeated.
+    /// When something is still running after `timeout`, for example because a callback or a disk hangs. The error lists what is running.
+    /// The call may be repeated.
     pub fn close(&self, timeout: Duration) -> Result<(), Vec<String>> {
         let parts = &self.0;
         parts.is_closed.store(true, Ordering::SeqCst);
@@ -128,7 +129,7 @@ impl Runtime {
         })
     }
 
-    /// Counts a replica as starting until the result is dropped. `None` if the runtime is closed.
+    /// Returns a guard that counts a replica as starting until the guard is dropped. Returns `None` if the runtime is closed.
     pub(crate) fn admit(&self) -> Option<Counted> {
         let (counted, _) = Counted::new(self, |parts| &parts.starting);
         (!self.0.is_closed.load(Ordering::SeqCst)).then_some(counted)

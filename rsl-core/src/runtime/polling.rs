@@ -1,6 +1,6 @@
 //! Threads that poll for work instead of sleeping, so that no work has to wait for a wake-up.
 
-/// The size of the system's affinity mask. `core_affinity` panics at higher numbers.
+/// The number of processors that fit in the system's affinity mask. `core_affinity` panics if a processor number does not fit.
 const PROCESSORS: usize = if cfg!(windows) { usize::BITS as usize } else { 1024 };
 
 /// Identifies a thread that polls for work instead of sleeping.

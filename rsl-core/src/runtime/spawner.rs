@@ -15,7 +15,7 @@ use crate::threads::{Threads, Workers};
 pub enum Priority {
     /// The priority of most threads.
     Normal = 0,
-    /// The priority of the callback thread, which asks the application for consensus decisions.
+    /// The priority of the thread that runs the callbacks in which the consensus protocol asks the application for a decision.
     Highest = 3,
 }
 

@@ -10,15 +10,15 @@ use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
 
-/// Removes the IPv4 stand-ins for IPv6 addresses, so that the members can be stored or sent. A stand-in is valid only in this process. It
-/// can occur here if the application has resolved the host names itself.
+/// Removes the placeholder IPv4 addresses that represent IPv6 addresses, so that the members can be stored or sent. Such a placeholder is
+/// valid only in this process. `members` can contain one if the application has resolved the host names itself.
 pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     for node in &mut members.nodes {
         let IpAddr::V6(address) = real_ip(node.ip) else { continue };
         node.ip = Ipv4Addr::UNSPECIFIED;
         if node.host().is_empty() {
-            // Store the IPv6 address as the host name, or the entry would have no address at all. Keep the suffix that marks a non-voting
-            // member.
+            // Store the IPv6 address as the host name, because the member would otherwise have no address at all. Keep the suffix that
+            // marks a non-voting member.
             node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
         }
     }

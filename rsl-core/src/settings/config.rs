@@ -16,7 +16,7 @@ pub enum ConfigError {
     OutOfRange {
         /// The legacy name of the parameter.
         field: &'static str,
-        /// The value.
+        /// The value that is out of range.
         value: String,
         /// The smallest value allowed.
         low: String,
@@ -49,7 +49,7 @@ pub enum ConfigError {
         /// The allowed range.
         allowed: String,
     },
-    /// The settings for TLS do not fit together, or no certificate fits them.
+    /// The TLS settings are inconsistent, or no certificate matches them.
     #[error("the settings for TLS cannot be used: {0}")]
     Tls(String),
     /// A setting requires special hardware, but the program has not called the function that opens that hardware.
@@ -67,7 +67,7 @@ pub enum ConfigError {
 pub struct ConfigBuilder(pub(crate) Config);
 
 impl ConfigBuilder {
-    /// All defaults, with this working directory. Legacy: m_workingDir.
+    /// Returns a builder with all defaults and the given data directory, which the legacy library calls `m_workingDir`.
     pub fn new(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         ConfigBuilder(Config::defaults(working_dir.into()))
     }
@@ -117,8 +117,8 @@ impl Config {
         packet_limit(self.max_message_size.as_bytes() / ByteSize::MIB)
     }
 
-    /// The largest vote in bytes. A PrepareAccepted message that contains it fits in a packet in every version
-    /// [HARD-558].
+    /// The maximum size of a log entry in bytes. It is chosen so that a `PrepareAccepted` message with such an entry fits in one packet in
+    /// every protocol version [HARD-558].
     #[must_use]
     pub const fn max_vote_len(&self) -> u64 {
         self.packet_limit() - (PACKET_HEADER_SIZE + ProtocolVersion::V6.base_size()) as u64

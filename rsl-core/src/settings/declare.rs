@@ -10,7 +10,7 @@ macro_rules! optional {
     };
 }
 
-/// The group that a row names, or `Group::Tuning` if it names none.
+/// Expands to the group named in a row of the settings table, or to `Group::Tuning` if the row names none.
 macro_rules! group {
     () => {
         Group::Tuning
@@ -53,7 +53,8 @@ macro_rules! settings {
         use super::value::{Value, declared, within};
         use super::{ConfigBuilder, ConfigError, Setting, Setup};
 
-        /// Valid settings. Its parameters are those of the legacy `RSLConfigParam` [API-23]. [`ConfigBuilder`] creates it.
+        /// The validated settings of a replica, created by [`ConfigBuilder`]. The parameters correspond to those of the legacy
+        /// `RSLConfigParam` [API-23].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Config {
             $(pub(crate) $name: $type,)*
@@ -62,7 +63,7 @@ macro_rules! settings {
             pub(super) new_defaults: NewDefaults,
         }
 
-        /// The place of each setting in [`ALL`].
+        /// The index of each setting in [`ALL`].
         #[allow(non_camel_case_types, dead_code, reason = "the table gives the names, also to settings without a method")]
         #[derive(Clone, Copy)]
         pub(super) enum Row { $($name,)* $($o_name,)* }
@@ -75,7 +76,7 @@ macro_rules! settings {
                 Config { $($name: declared($default),)* working_dir, new_defaults, $($o_name: declared($o_default),)* }
             }
 
-            /// Names the first parameter that is out of range.
+            /// Returns an error for the first setting that is out of range.
             pub(super) fn check_ranges(&self) -> Result<(), ConfigError> {
                 $(within(&self.$name, optional!($(($low, $high))?)).map_err(|[value, low, high]| {
                     let field = optional!($($legacy)?).unwrap_or(stringify!($name));

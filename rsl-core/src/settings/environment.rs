@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use super::value::is_blank;
 use super::{ALL, Config, Setting, Setup};
 
-/// The variables of the library and the tool that are not settings.
+/// The environment variables that the library or the `rsl` tool reads, but that are not settings.
 const OTHERS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
-/// The variables of this project's builds and tests, in addition to all that begin with `RSL_TEST_` or end in `_DIR`.
+/// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_` or end in `_DIR` also count as
+/// such variables, and are not listed.
 const OF_BUILDS: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
 
-/// A warning for each variable of this process that begins with `RSL_` and has no meaning.
+/// Returns a warning for each environment variable that begins with `RSL_` but is unknown to the library.
 #[must_use]
 pub fn unknown_variables() -> Vec<String> {
     std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
@@ -37,9 +38,9 @@ fn doubt(written: &str) -> Option<String> {
 }
 
 impl Setup {
-    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as not set. A
-    /// variable that changes a value is logged, as a warning if the program has chosen that value. A variable with an
-    /// unknown name or a wrong value is logged and ignored.
+    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as not set. Each variable that
+    /// changes a setting is logged. The message is a warning if the variable overrides a value that the program has chosen. A variable with
+    /// an unknown name or a wrong value is logged and ignored.
     ///
     /// The variables for TLS are read when the replica starts, and a wrong value makes the start fail. They are ignored with a warning if
     /// the program turns TLS on itself, by a call or by a setting, or has set the same setting.

@@ -1,4 +1,4 @@
-//! The forms in which people write addresses and times. The settings, `Replicated` and every command of the tool read them here.
+//! Parses addresses and durations as people write them. The settings, `Replicated` and all commands of the `rsl` tool use these parsers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,7 +16,7 @@ pub struct Address {
     pub ip: Ipv4Addr,
     /// The packet port.
     pub port: u16,
-    /// The learn port, if it was written.
+    /// The learn port, if the address specifies one.
     pub learn_port: Option<u16>,
     /// The host name, which may end in [`NON_VOTING`]. An IPv6 address is also stored here, because the file and wire formats have no field
     /// for it.
@@ -129,8 +129,8 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// Splits a list at commas, semicolons, spaces and line ends. A space next to a character in `joints` is dropped. A space is kept inside an
-/// item while `is_whole` returns false for that item, because a member id may contain spaces.
+/// Splits a list at commas, semicolons, spaces and line ends. In two cases a space does not end an item. A space next to a character in
+/// `joints` is dropped. A space is kept if `is_whole` says that the item so far is incomplete, because a member id may contain spaces.
 #[must_use]
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
@@ -175,7 +175,7 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
             ));
         }
         let host = host_of(node);
-        // The application resolves an entry that has neither an address nor a name.
+        // Skip a member that has neither an IP address nor a host name. The application resolves the address of such a member.
         if node.ip.is_unspecified() && node.host().is_empty() {
             continue;
         }
@@ -200,7 +200,7 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
     doubts
 }
 
-/// Logs the warnings that [`doubts`] returns.
+/// Logs a warning for each likely mistake that [`doubts`] finds in the list of members.
 pub(crate) fn warn_about(nodes: &[Node]) {
     doubts(nodes).iter().for_each(|doubt| tracing::warn!("{doubt}"));
 }

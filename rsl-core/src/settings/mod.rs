@@ -55,9 +55,9 @@ pub enum Group {
 pub struct Setting {
     /// The name of the setting, which is also the name of its method.
     pub name: &'static str,
-    /// The default of ported services.
+    /// The default value for ported services.
     pub default: &'static str,
-    /// The default of new services, if it differs from `default`.
+    /// The default for new services, if it differs from `default`, which applies to ported services.
     pub for_new_services: Option<&'static str>,
     /// The lowest and the highest value.
     pub range: Option<(&'static str, &'static str)>,
@@ -78,7 +78,8 @@ pub struct Setting {
     show: fn(&Config) -> String,
 }
 
-/// Normalizes a name by removing what differs between languages: letter case, `-`, `_` and the `m_` of C++.
+/// Normalizes the name of a setting by removing what differs between programming languages: letter case, `-`, `_` and the `m_` prefix of
+/// C++.
 pub(crate) fn letters(name: &str) -> String {
     let name = name.trim().to_lowercase();
     name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")
@@ -125,7 +126,7 @@ pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
 }
 
 impl Config {
-    /// Sets the setting `name`. Errors name the setting as `spelled`.
+    /// Sets the setting `name`. `spelled` is the name as the user wrote it, and appears in error messages.
     pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];

@@ -11,8 +11,8 @@ pub(super) struct NewDefaults(u128);
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
-/// The new-service defaults that speed up writes and fail-overs, and change no callback's contract. Check both conditions before adding a
-/// setting. Protocol version 7 is not in the list, because a set cannot downgrade from it.
+/// The settings whose defaults for new services make writes or fail-overs faster without changing the contract of any callback. Add a
+/// setting only if it meets both conditions. Protocol version 7 is not in the list, because a set cannot downgrade from it.
 pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::new_leader_grace_period,
     Row::heartbeat_interval,
@@ -58,7 +58,7 @@ impl Config {
         self.keep_own_election_delay();
     }
 
-    /// Whether the setting in this row of the table holds a default of new services.
+    /// Whether the setting in this row of the settings table still has its default value for new services.
     pub(super) const fn has_new_default(&self, row: usize) -> bool {
         self.new_defaults.0 & (1 << row) != 0
     }
@@ -82,9 +82,9 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// Returns the effective heartbeat interval, which is the longest pause between two log entries. Without fast fail-over, the
-    /// new-service default is capped at a third of the election delay, because log entries may then be the only sign that the primary is
-    /// alive.
+    /// Returns the effective heartbeat interval, which is the longest pause between two log entries. Without fast fail-over, the default
+    /// interval for new services is capped at a third of the election delay, because log entries may then be the only sign that the primary
+    /// is alive.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {

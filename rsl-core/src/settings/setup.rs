@@ -23,7 +23,8 @@ pub struct Setup {
     pub(crate) config: Config,
     /// The working directory as the program has named it. The path in `config` is made absolute when the replica starts.
     pub(crate) given_dir: PathBuf,
-    /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
+    /// The settings that were set by name, as row numbers in the settings table. Their values count as the program's choice, even if they
+    /// equal the defaults.
     pub(crate) named: Vec<usize>,
     /// The TLS environment variables, as (row in the settings table, value). They are not applied until the replica starts, because the
     /// program may still configure TLS itself.
@@ -37,7 +38,7 @@ pub struct Setup {
     pub(crate) tls: Tls,
     /// Creates the threads that run callbacks. If `None`, the runtime provides them.
     pub(crate) spawner: Option<Arc<dyn ThreadSpawner>>,
-    /// A journal of this replica alone, and the disk that holds it.
+    /// The disk and the directory of a journal that only this replica uses.
     pub(crate) own_journal: Option<(FileSystem, PathBuf)>,
     pub(crate) lanes: Option<Arc<dyn Lanes>>,
     /// For tests: trunks that replace those of the runtime. `disk` replaces the runtime's disk in the same way.
@@ -47,7 +48,7 @@ pub struct Setup {
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
     /// For the C ABI: the number of the callback that receives this replica's diagnostic log.
     pub(crate) log: Option<u32>,
-    /// For the C ABI: measures the time of the callbacks that complete calls.
+    /// For the C ABI: measures how long the current completion callback has been running.
     pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
 }
 
@@ -62,7 +63,7 @@ impl fmt::Debug for FileSystem {
 }
 
 impl Setup {
-    /// Starts the member without a member set, for a later *bootstrap*. Available from version 4 on [API-121].
+    /// Starts the member without a list of members. A later *bootstrap* supplies that list. Requires protocol version 4 or later [API-121].
     #[must_use]
     pub fn new(config: Config, version: ProtocolVersion, node: Node) -> Setup {
         let (runtime, tls) = (Runtime::process(), Tls::process());
@@ -152,8 +153,8 @@ impl Setup {
         self
     }
 
-    /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the name do not count. A
-    /// legacy name takes a number in its unit: `set("electionDelaySec", "3")`.
+    /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the name are ignored. With a
+    /// legacy name, the value is a number in the unit that the name states: `set("electionDelaySec", "3")`.
     ///
     /// # Errors
     /// When no setting has the name, or the value does not suit it.
@@ -185,7 +186,8 @@ impl Setup {
     }
 
     /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. If the program sets
-    /// `tls_thumbprints` or `tls_subjects`, those settings take precedence. Environment variables are ignored if TLS is already on.
+    /// `tls_thumbprints` or `tls_subjects`, those settings take precedence. All environment variables for TLS are ignored if TLS is already
+    /// on.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;
@@ -199,9 +201,9 @@ impl Setup {
         self
     }
 
-    /// Makes the log durable through a journal in this directory, which all replicas of the runtime should share: their records
-    /// then need one sync together, not one each. It should be on the same disk as the data, and only one process can use it.
-    /// The replica shares its threads with others, whatever [`shared_threads`](Self::shared_threads) says.
+    /// Makes the log durable through a journal in this directory, which all replicas of the runtime should share. One sync then covers the
+    /// new entries of all those replicas. The directory should be on the same disk as the data, and only one process can use it. The
+    /// replica shares its threads with others, whatever [`shared_threads`](Self::shared_threads) says.
     ///
     /// Each replica has its usual log files. **After a power failure** these files may lack records that only the journal contains. The
     /// next start with this library restores those records, with or without this setting, as long as the journal is there. A legacy replica
@@ -221,16 +223,17 @@ impl Setup {
         self
     }
 
-    /// Adds a second transport (lanes), such as RDMA from the crate `rsl-rdma`. It carries packets, logs and checkpoints between the
-    /// members that have it. All other traffic uses TCP, which is also the fallback when a lane fails. Default: none.
+    /// Adds a second transport, such as RDMA from the crate `rsl-rdma`. Its connections are called lanes. They carry packets, logs and
+    /// checkpoints between the members that have this transport. All other traffic uses TCP, which is also the fallback when a lane fails.
+    /// Default: none.
     #[must_use]
     pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
         self.lanes = Some(lanes);
         self
     }
 
-    /// For tests: replicas in one process normally have no trunks between them. This call makes the replica use trunks
-    /// as if it ran in another process with many replicas.
+    /// For tests: makes the replica use trunks, as if it ran in a separate process with many replicas. Normally, replicas in the same
+    /// process have no trunks between them.
     #[doc(hidden)]
     #[must_use]
     pub fn trunks_of_another_process(mut self) -> Setup {
@@ -239,23 +242,23 @@ impl Setup {
     }
 
     /// Lets two threads of the replica look for work all the time, so that a request never waits for a thread to wake up. **Each takes a
-    /// whole processor**, also while nothing happens: name processors that nothing else uses, or none to leave the choice to the system.
-    /// Polling pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads with
-    /// others ignores this setting. Default: the threads sleep.
+    /// whole processor**, even while the replica is idle. List processors that nothing else uses, or pass an empty list to leave the choice
+    /// to the system. Polling pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its
+    /// threads with others ignores this setting. Default: the threads sleep.
     #[must_use]
     pub fn polling(mut self, processors: impl IntoIterator<Item = usize>) -> Setup {
         self.config.polling = Some(processors.into_iter().collect());
         self
     }
 
-    /// For `rsl_rdma::apply`: the address of the member, the setting `rdma`, and `trust_rdma_network`.
+    /// Returns the member's IP address and the settings `rdma` and `trust_rdma_network`, for use by `rsl_rdma::apply`.
     #[doc(hidden)]
     #[must_use]
     pub fn wanted_rdma(&self) -> Option<(Ipv4Addr, &str, bool)> {
         Some((self.node.ip, self.config.rdma.as_deref()?, self.config.trust_rdma_network))
     }
 
-    /// For `rsl_persistent_memory::apply`: the settings `memory_journal` and `simulated_memory`.
+    /// Returns the settings `memory_journal` and `simulated_memory`, for use by `rsl_persistent_memory::apply`.
     #[doc(hidden)]
     #[must_use]
     pub fn wanted_memory_journal(&self) -> Option<(&Path, bool)> {

@@ -9,7 +9,7 @@ use crate::net::tls::Tls;
 /// The number of digits of the shortest thumbprint.
 const SHA1_DIGITS: usize = 40;
 
-/// Thumbprints as they were written, so that an error can name a wrong character.
+/// Certificate thumbprints as the user typed them, so that an error message can point out an invalid character.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct Thumbprints(Vec<String>);
 
@@ -34,7 +34,7 @@ impl Value for Thumbprints {
     }
 }
 
-/// The subjects of certificates.
+/// A list of certificate subjects, given as common names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct Subjects(Vec<String>);
 
@@ -72,7 +72,7 @@ fn items(text: &str, separators: &[char]) -> Result<Vec<String>, Bad> {
 }
 
 impl Setting {
-    /// Whether the setting configures TLS itself, so that the `rsl` tool needs it just as a replica does.
+    /// Whether this is one of the `tls_` settings, which the `rsl` tool needs just as a replica does.
     #[doc(hidden)]
     #[must_use]
     pub fn is_for_tls(&self) -> bool {
@@ -80,10 +80,10 @@ impl Setting {
     }
 }
 
-/// For the `rsl` tool: turns `tls` on as these settings say. Of two settings with the same name, the later one counts.
+/// For the `rsl` tool: configures and enables `tls` from the given settings. If a name occurs twice, the later value is used.
 ///
 /// # Errors
-/// When a value is wrong, the settings do not fit together, or no certificate fits them.
+/// When a value is invalid, the settings are inconsistent, or no certificate matches them.
 pub fn configure_tls<'a>(
     tls: &Tls,
     settings: impl IntoIterator<Item = (&'a str, &'a OsStr)>,

@@ -51,7 +51,7 @@ impl fmt::Display for ByteSize {
 /// The lowest and the highest allowed value, as written in the settings table.
 pub(super) type Range = Option<(&'static str, &'static str)>;
 
-/// Why a text is not a value.
+/// Why a text cannot be parsed as the value of a setting.
 #[derive(Debug)]
 pub(crate) enum Bad {
     Form,
@@ -142,7 +142,8 @@ impl Value for ByteSize {
 
     /// Parses a size with binary units. For example, MB means MiB, as it does in the names of legacy settings.
     fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
-        // `parse_size` overflows if the digits of `u64::MAX` are followed by a digit that rounds up.
+        // Work around an overflow in `parse_size`. It occurs when the number begins with the digits of `u64::MAX` and the next digit is 5
+        // or more, which rounds up.
         let digits: String = text.chars().filter(char::is_ascii_digit).collect();
         if digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string()).is_some_and(|rest| rest >= "5")
         {
@@ -170,7 +171,7 @@ impl Value for u32 {
 impl Value for bool {
     const FORM: &str = "on or off";
     const ALONE: Option<&str> = Some("on");
-    // No word means "not set" for a boolean. "off" must give `false`, whereas an unset value takes the default.
+    // A boolean has no words for "not set". "off" must parse as `false`; if it meant "not set", the setting would take its default instead.
     const UNSET: &[&str] = &[];
 
     fn parse(text: &str) -> Result<Option<bool>, Bad> {
@@ -199,7 +200,7 @@ impl Value for PathBuf {
         Ok(Some(text.into()))
     }
 
-    /// A path may have any encoding, and may end with a space.
+    /// Takes the path as it is, because a path may have any encoding and may end with a space.
     fn read(text: &OsStr) -> Result<Option<PathBuf>, Bad> {
         Ok(Some(text.into()))
     }

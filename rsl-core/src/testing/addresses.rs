@@ -4,15 +4,16 @@ use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 
 use crate::runtime::random;
 
-/// One address with two ports for each member.
+/// The addresses of a test set's members. Each member has one address and uses two ports.
 #[derive(Debug)]
 pub(super) struct Addresses {
     pub(super) members: Vec<SocketAddrV4>,
-    /// Holds the port just below the members' ports. This keeps other test sets away from the ports of a stopped member.
+    /// A listener on the port just below the members' ports, which marks their range as taken. Other test sets therefore do not use the
+    /// ports of a stopped member.
     _claim: TcpListener,
 }
 
-/// The ports that are tried. No system gives them to outgoing connections by default.
+/// The range in which test sets look for free ports. By default, no operating system assigns these ports to outgoing connections.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 /// The number of ports that one test set reserves, which is enough for the largest set.
 const BLOCK: u16 = 512;

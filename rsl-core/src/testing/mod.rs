@@ -58,8 +58,8 @@ pub use flaw::Flaw;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The members' retry interval, and half of their heartbeat interval. It is short, so that tests need not wait long for checkpoints and
-/// rejoining members.
+/// The retry interval of the members. Their heartbeat interval is twice as long. Both are short, so that tests need not wait long for
+/// checkpoints and rejoining members.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
@@ -75,7 +75,7 @@ pub struct TestSet<A: Replicable> {
     /// For each member, the members from which it receives no messages.
     cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
     open: Open<A>,
-    /// Reads one entry of the `Notes` in the store. `None` for a state in memory, which has no `Notes`.
+    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps its state in memory.
     note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
@@ -181,7 +181,7 @@ impl<A: Replicable> TestSet<A> {
         set
     }
 
-    /// Restarts all members with other settings, which later restarts keep.
+    /// Restarts all members with the settings that `adjust` returns. Later restarts use these settings too.
     pub async fn with(mut self, adjust: impl Fn(Settings) -> Settings + Send + Sync + 'static) -> TestSet<A> {
         self.adjust = Box::new(adjust);
         for member in 0..self.members.len() {
@@ -206,7 +206,7 @@ impl<A: Replicable> TestSet<A> {
         self.directory.path().join(member.to_string())
     }
 
-    /// The members that run and are on the side of the majority.
+    /// The running members that are not cut off from the majority by a partition.
     fn connected(&self) -> impl Iterator<Item = usize> + '_ {
         let is_connected = |member: &usize| 2 * self.cut_off[*member].read().len() < self.members.len();
         let runs = |member: &usize| {
@@ -220,7 +220,7 @@ impl<A: Replicable> TestSet<A> {
         wait("a leader", || self.connected().find(|member| self.member(*member).is_leader())).await
     }
 
-    /// Applies a command exactly once, through any election, and returns its answer.
+    /// Applies a command exactly once, even if an election happens meanwhile, and returns its answer.
     ///
     /// # Panics
     /// When the write fails.
@@ -238,7 +238,7 @@ impl<A: Replicable> TestSet<A> {
         }
     }
 
-    /// Stops a member, and starts it on its files.
+    /// Stops a member, and starts it again with its existing files.
     ///
     /// # Panics
     /// When the member does not start.
@@ -248,7 +248,7 @@ impl<A: Replicable> TestSet<A> {
             .unwrap_or_else(|error| panic!("member {member} does not start: {error}"));
     }
 
-    /// Like [`restart`](Self::restart).
+    /// Like [`restart`](Self::restart), but returns an error instead of panicking.
     ///
     /// # Errors
     /// When the member does not start.

@@ -1,4 +1,4 @@
-//! Checks an application's contract, and runs it through random faults.
+//! Checks that an application follows the library's rules, and runs the application under random faults.
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::replicated::Replicable;
 const COMMANDS: usize = 8;
 
 impl<A: Replicable> TestSet<A> {
-    /// Checks each clause of the application's contract, and names the first broken one. `command` makes a command from a random
-    /// number. `view` shows a state: all of it, in a fixed order, and without reading a clock.
+    /// Checks each rule that an application must follow, and reports the first broken one. `command` makes a command from a random number.
+    /// `view` turns a state into a value to compare. It must cover the whole state, use a fixed order, and not read a clock.
     ///
     /// First, copies of the application apply about 70 commands outside of the set, beginning with the set's present state. This blocks the
     /// calling thread for a few seconds. Then the set applies the same commands and more, with `faults` faults between them: stops,
@@ -65,7 +65,8 @@ impl<A: Replicable> TestSet<A> {
                 Some(1) => self.stop(member).await,
                 _ => {}
             }
-            // Write every generated command to the set, because the caller's generator may keep a model of the set's state.
+            // Submit every generated command to the set, because the caller's `command` function may track the set's state and assume that
+            // all its commands are applied.
             commands.extend((0..COMMANDS).map(|_| command(random.next_u64())));
             for command in std::mem::take(&mut commands) {
                 self.write(&command).await;
@@ -93,8 +94,8 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Writes a file for [`check_history`](Self::check_history), to be kept with the tests: about 70 commands after the present state,
-    /// with their answers, digests and some checkpoints. The set itself does not get the commands.
+    /// Writes a file for [`check_history`](Self::check_history). Keep the file with your tests. It holds about 70 commands with their
+    /// answers and digests, and some checkpoints. The commands are applied to a copy of the present state, not to the set itself.
     ///
     /// # Errors
     /// When the application fails.
@@ -115,8 +116,8 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Checks that this build, in this process, loads the checkpoints and replays the commands of
-    /// [`record_history`](Self::record_history) with the same digests. Without a digest it compares the answers.
+    /// Loads the checkpoints and replays the commands in a file from [`record_history`](Self::record_history), and checks that this build
+    /// and process produce the recorded digests. If there is no digest, it compares the answers.
     ///
     /// # Errors
     /// [`Flaw::HistoryDiffers`] names the first difference.
@@ -134,8 +135,8 @@ impl<A: Replicable> TestSet<A> {
         checked.unwrap_or_else(|error| panic!("{} cannot be read: {error}", file.as_ref().display()))
     }
 
-    /// Returns the leader's current state as the starting point of the checks. The commands may depend on the test's earlier writes, such
-    /// as the creation of a table.
+    /// Returns the leader's current state as the starting point of the checks. An empty state would not do, because the commands may depend
+    /// on the test's earlier writes, such as the creation of a table.
     async fn origin(&self) -> Result<Origin<A>, Flaw> {
         let leader = self.member(self.leader().await);
         leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));

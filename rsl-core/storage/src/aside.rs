@@ -1,5 +1,5 @@
-//! Keeps the data that a starting replica removes from a log or a journal in separate files. These files are never overwritten or deleted
-//! [HARD-374].
+//! When a starting replica removes data from a log or a journal, this module saves that data in separate files. These files are never
+//! overwritten or deleted [HARD-374].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,13 @@ use super::disk::{Disk, DiskFile, OpenMode};
 use super::rewrite::with_suffix;
 use crate::format::{LogEnd, Tail, read_exact_at};
 
-/// The end of the name of a file that was set aside.
+/// The suffix that is added to a file's name so that the file is kept but no longer read.
 pub(super) const SET_ASIDE: &str = ".unreachable";
 /// The number of bytes that are copied at a time.
 const PIECE: u64 = 1 << 20;
 
-/// The first free name for setting `file`, or a part of it, aside: `N.log.unreachable`, then `N.log.2.unreachable` and so on.
+/// Returns the first unused name under which `file`, or a part of it, can be kept without being read again: `N.log.unreachable`, then
+/// `N.log.2.unreachable` and so on.
 fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     let mut path = with_suffix(file, SET_ASIDE);
     for number in 2u64.. {
@@ -27,14 +28,15 @@ fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Sets a whole file aside. The rename is durable after a sync of its directory.
+/// Renames a file so that it is kept but no longer read. The rename is durable once the directory has been synced.
 pub(super) fn set_aside(disk: &dyn Disk, file: &Path) -> io::Result<()> {
     disk.rename(file, &unused_name(disk, file)?)
 }
 
 impl Directory {
-    /// Sets a damaged log aside, and puts the part before the damage in its place. After a crash between the two renames the log is
-    /// missing. That is safe, because the replica has already recorded on disk that it must learn from all other members.
+    /// Renames a damaged log, and then renames a copy of its first `length` bytes, which are intact, to the original name. After a crash
+    /// between the two renames the log is missing. That is safe, because the replica has already recorded on disk that it must learn from
+    /// all other members.
     pub(super) fn replace_damaged(&self, log: &Path, length: u64) -> io::Result<()> {
         let new = self.copy_to_temp(&*self.disk.open(log, OpenMode::Read)?, 0, length)?;
         set_aside(&*self.disk, log)?;
@@ -42,8 +44,8 @@ impl Directory {
         self.disk.sync_dir(self.path())
     }
 
-    /// Copies the bytes after the last record of a log, before the replica truncates them. `has_records` says whether these bytes contain
-    /// complete records.
+    /// Saves the bytes after the valid part of a log in a separate file, before the replica truncates the log. `has_records` says whether
+    /// these bytes contain complete log records.
     pub(super) fn keep_tail(&self, log: &Path, end: &LogEnd, has_records: bool) -> io::Result<()> {
         if matches!(end.tail, Tail::Clean | Tail::Zeros) {
             return Ok(());
@@ -55,7 +57,8 @@ impl Directory {
             self.disk.sync_dir(self.path())
         };
         match keep() {
-            // If the disk is full, skip the copy of a torn write. That write was never acknowledged, and must not block startup.
+            // If the disk is full, do not save a copy of the partly written record. That record was never acknowledged, so a failure to
+            // save it must not block startup.
             Err(error)
                 if error.kind() == io::ErrorKind::StorageFull
                     && !has_records
@@ -85,7 +88,7 @@ fn read_piece(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Vec<u8>>
     read_exact_at(file, offset, &mut piece).map(|()| piece)
 }
 
-/// The end of the last page after `start` that is not blank. A log may end in megabytes of preallocated zeroes.
+/// Returns the end offset of the last page after `start` that is not all zeroes. A log may end in megabytes of preallocated zeroes.
 fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
     let (size, mut offset, mut end) = (file.size()?, start, start);
     while offset < size {

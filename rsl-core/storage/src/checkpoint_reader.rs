@@ -14,7 +14,7 @@ use crate::format::{
 use crate::types::Decree;
 use crate::wire::{DecodeError, checksum};
 
-/// Why a checkpoint file cannot be used. The restart then tries the next older one.
+/// Why a checkpoint file cannot be used. A starting replica then tries the next older checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
@@ -30,7 +30,7 @@ pub enum CheckpointError {
     /// The size of the file differs from the size in its header [STOR-45].
     #[error("the file has {found} bytes, its header says {expected}")]
     Size {
-        /// The size in the header.
+        /// The file size that the header states.
         expected: u64,
         /// The size of the file.
         found: u64,
@@ -38,23 +38,23 @@ pub enum CheckpointError {
     /// The decree in the header differs from the decree in the file name [HARD-48].
     #[error("the file holds the state after decree {found}, not {expected}")]
     Decree {
-        /// The decree in the file name, or the requested one.
+        /// The decree in the file name, or the decree that was requested from another member.
         expected: Decree,
         /// The decree in the header.
         found: Decree,
     },
-    /// The next vote does not have the decree after the checkpoint [HARD-47] [HARD-48].
+    /// The log entry in the checkpoint's header is not for the decree that follows the checkpoint [HARD-47] [HARD-48].
     #[error("the next vote is for decree {found}, not {expected}")]
     NextVote {
-        /// The decree after the checkpoint's.
+        /// The checkpoint's decree plus one.
         expected: Decree,
-        /// The decree of the vote.
+        /// The decree of the log entry in the checkpoint's header.
         found: Decree,
     },
-    /// A header field contradicts the next vote, the file or another checkpoint [HARD-68].
+    /// A header field contradicts the log entry in the header, the rest of the file, or another checkpoint [HARD-68].
     #[error("the {field} in its header is wrong: {why}")]
     Field {
-        /// The field.
+        /// The name of the wrong field.
         field: &'static str,
         /// A description of the contradiction.
         why: String,
@@ -68,14 +68,14 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Returns the id of the `HARD` clause in the specification that requires this error. Only files that the legacy library would accept,
-    /// or crash on, have such a clause.
+    /// Returns the id of the `HARD` clause in the specification that requires this error. There is such a clause only if the legacy library
+    /// would accept the file or crash on it.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {
             CheckpointError::Decree { .. } | CheckpointError::NextVote { .. } => Some("HARD-48"),
             CheckpointError::Field { .. } => Some("HARD-68"),
-            // In versions 1 and 2 this length is the length of the next vote.
+            // In protocol versions 1 and 2, the header's length is the length of the log entry that the header stores.
             CheckpointError::Header(
                 HeaderError::Length(_) | HeaderError::Decode(DecodeError::BadLength(_)),
             ) => Some("HARD-38"),
@@ -112,7 +112,7 @@ pub struct CheckpointReader {
     file_size: u64,
     length: u64,
     position: u64,
-    /// The block read last, and the offset of its first data byte.
+    /// The most recently read block. `block_at` is the offset of its first data byte.
     block: Vec<u8>,
     block_at: u64,
     failed: bool,
@@ -184,7 +184,8 @@ impl CheckpointReader {
         Ok(())
     }
 
-    /// Whether the first bytes of a raw body are in fact a block of the usual size with its checksum.
+    /// For a checkpoint whose header says that the body has no blocks: returns whether the body nevertheless starts with a block of the
+    /// usual size and a valid checksum.
     fn starts_with_a_block(&self) -> Result<bool, CheckpointError> {
         let length = self.length.min(BLOCK_SIZE.into());
         if length <= BLOCK_CHECKSUM {
@@ -214,7 +215,7 @@ impl CheckpointReader {
         self.length
     }
 
-    /// The bytes of state in each block. `None` if the file has no blocks.
+    /// The number of bytes of application state in each block. `None` if the file has no blocks.
     #[must_use]
     pub const fn block_len(&self) -> Option<u64> {
         self.layout.block_data()
@@ -232,7 +233,7 @@ impl CheckpointReader {
         self.length == 0
     }
 
-    /// The offset of the next read, in bytes of state.
+    /// The offset of the next read within the application's state, in bytes.
     #[must_use]
     pub const fn position(&self) -> u64 {
         self.position

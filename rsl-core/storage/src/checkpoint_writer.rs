@@ -22,25 +22,25 @@ use crate::wire::{Checksum, EncodeError, Vote};
 /// The contents of a new checkpoint, except the application's state.
 #[derive(Clone, Debug)]
 pub struct NewCheckpoint {
-    /// This replica.
+    /// The member id of the replica that writes the checkpoint.
     pub member: MemberId,
-    /// The version of the header [STOR-39]. It is raised if the next vote needs a higher one [HARD-42].
+    /// The protocol version of the header [STOR-39]. It is raised if the log entry stored in the header needs a higher version [HARD-42].
     pub version: ProtocolVersion,
     /// The last decree that the state contains.
     pub executed: Decree,
-    /// The vote of the next decree [STOR-48].
+    /// The log entry for the first decree after the checkpoint [STOR-48].
     pub next_vote: Vote,
     /// The highest ballot promised or accepted [STOR-40].
     pub promised: Ballot,
-    /// The configuration of the state.
+    /// The set's configuration at the checkpoint's decree.
     pub configuration: Configuration,
-    /// Whether there is application state. Only the checkpoint of a bootstrap has none [STOR-52].
+    /// Whether the checkpoint contains application state. Only the checkpoint written when a new set is bootstrapped has none [STOR-52].
     pub state_saved: bool,
 }
 
 impl NewCheckpoint {
-    /// Describes the checkpoint that `member` must save for the engine's `request`. If the request has no next vote, the checkpoint uses
-    /// `head`, the first vote in the execution queue [XFER-33].
+    /// Describes the checkpoint that `member` must save for the engine's `request`. A checkpoint also stores the log entry that follows it.
+    /// If `request` does not supply that entry, the checkpoint uses `head`, the first entry in the execution queue [XFER-33].
     #[must_use]
     pub fn from_request(request: &SaveRequest, head: &Vote, member: MemberId) -> NewCheckpoint {
         NewCheckpoint {
@@ -71,8 +71,8 @@ impl NewCheckpoint {
     }
 }
 
-/// Adds a missing checksum. The placeholder vote that begins a configuration may arrive without a checksum, but the next vote of a
-/// checkpoint must have one [HARD-44].
+/// Adds a checksum to a log entry that has none. The placeholder entry that begins a configuration may arrive without a checksum, but the
+/// entry stored in a checkpoint's header must have one [HARD-44].
 fn with_checksum(vote: Vote) -> Result<Vote, EncodeError> {
     if vote.header().checksum != 0 {
         return Ok(vote);
@@ -80,8 +80,8 @@ fn with_checksum(vote: Vote) -> Result<Vote, EncodeError> {
     vote.repropose(*vote.header(), vote.cookie().clone())
 }
 
-/// Why a checkpoint could not be saved or copied. No part of the file remains, and the replica continues: only a log
-/// failure stops it [HARD-362].
+/// Why a checkpoint could not be saved or copied. No part of the file remains, and the replica keeps running, unlike after a failed write
+/// to the log [HARD-362].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
@@ -99,15 +99,15 @@ pub enum PublishError {
     Short {
         /// The announced size, or the size in the header.
         expected: u64,
-        /// The received bytes, header included.
+        /// The number of bytes received, including the header.
         received: u64,
     },
-    /// The announced size differs from the size in the header [HARD-47].
+    /// The file size that the sender announced differs from the size in the checkpoint's header [HARD-47].
     #[error("{announced} bytes were announced, the header says {header}")]
     Announced {
         /// The file size that the sending member announced in its status.
         announced: u64,
-        /// The size in the header.
+        /// The file size that the header states.
         header: u64,
     },
     /// The file size is unknown, so a truncated copy could not be detected [HARD-391].
@@ -137,16 +137,16 @@ impl From<HeaderError> for PublishError {
 /// the same disk. A smaller value delays requests less, but slows checkpoints on disks with slow syncs.
 const PORTION: usize = 256 * 1024;
 
-/// A file in `Temp`. It is removed unless it is published [HARD-381].
+/// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its final name [HARD-381].
 pub(super) struct Scratch<'a> {
     directory: &'a Directory,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     /// Bytes written since the last sync.
     unsynced: usize,
-    /// Whether the file is kept if the transfer is interrupted.
+    /// Whether a partly received file is kept, so that an interrupted transfer can be resumed.
     is_resumable: bool,
-    /// Whether the file is kept when this value is dropped, because it is published or is needed later.
+    /// Whether the file is kept when this value is dropped, because it has its final name or is needed later.
     stays: bool,
 }
 
@@ -160,7 +160,7 @@ impl<'a> Scratch<'a> {
         Ok(Scratch { directory, path, file, unsynced: 0, is_resumable: false, stays: false })
     }
 
-    /// Writes the bytes, with a sync after every [`PORTION`].
+    /// Writes the bytes, and syncs the file after every [`PORTION`] bytes.
     fn write_at(&mut self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
         for part in bytes.chunks(PORTION) {
             self.file.write_at(offset, part)?;
@@ -189,14 +189,14 @@ impl<'a> Scratch<'a> {
             self.directory.remember(Promise { promised, relearn: None })?;
         }
         if is_made(reader.header()) {
-            // This checkpoint was created by a tool. Mark it as a copy. Otherwise the replica would later assume that an operator had
-            // placed the file in this directory [V7-48].
+            // This checkpoint was created by a tool. Mark it as copied from another member. Otherwise the replica would later assume that
+            // an operator had placed the file in this directory [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
-        // An unreadable or damaged file of this name is replaced: the new one is complete.
+        // If an unreadable or damaged checkpoint already has this name, it is replaced by the new file, which is known to be complete.
         let is_withdrawn = || {
             let existing =
                 CheckpointReader::open(&*self.directory.disk, &name).map(beginning).unwrap_or_default();
@@ -254,7 +254,7 @@ impl Drop for Scratch<'_> {
 
 /// A checkpoint that is removed when this is dropped.
 pub struct TemporaryCheckpoint<'a> {
-    /// Reads the checkpoint.
+    /// The reader for the checkpoint's contents.
     pub reader: CheckpointReader,
     scratch: Scratch<'a>,
 }
@@ -273,8 +273,8 @@ impl TemporaryCheckpoint<'_> {
     }
 }
 
-/// A complete checkpoint in `Temp`, which another thread may read and publish. If this value is dropped, the file is deleted at the next
-/// start [STOR-3].
+/// A complete checkpoint in the `Temp` directory. Another thread may read it and give it its final name. If this value is dropped, the file
+/// is deleted at the next start [STOR-3].
 pub struct UnpublishedCheckpoint {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -317,20 +317,20 @@ impl UnpublishedCheckpoint {
     }
 }
 
-/// Bytes of a raw body that are buffered before a write.
+/// How many bytes are buffered before a write, if the checkpoint's body is not divided into blocks.
 const RAW_BUFFER: u64 = 1024 * 1024;
 
-/// Writes the application's state to a new checkpoint. If it is dropped without [`finish`](Self::finish), no file
+/// Writes the application's state to a new checkpoint. If the writer is dropped without [`finish`](Self::finish), no file
 /// remains [STOR-50].
 pub struct CheckpointWriter<'a> {
     scratch: Scratch<'a>,
     header: CheckpointHeader,
     layout: BodyLayout,
     promised: Ballot,
-    /// Data of the incomplete block.
+    /// The data of the block that is being filled.
     block: Vec<u8>,
     sum: Checksum,
-    /// The file offset of the incomplete block.
+    /// The file offset of the block that is being filled.
     offset: u64,
     error: Option<io::ErrorKind>,
 }
@@ -352,7 +352,7 @@ impl<'a> CheckpointWriter<'a> {
     pub fn new(directory: &'a Directory, new: NewCheckpoint) -> Result<CheckpointWriter<'a>, PublishError> {
         let promised = new.promised;
         let header = new.header()?;
-        // An invalid header fails here, not after all state has been written.
+        // Encode the header now, so that an invalid header fails before the whole state is written.
         header.encode()?;
         let layout = header.layout().map_err(CheckpointError::from)?;
         let scratch = Scratch::new(directory)?;
@@ -375,7 +375,8 @@ impl<'a> CheckpointWriter<'a> {
         self.header.version
     }
 
-    /// Completes the file and publishes it as `N.codex`: header, sync, verification, rename, directory sync.
+    /// Completes the file and publishes it as `N.codex`. This writes the header, syncs and verifies the file, renames it, and syncs the
+    /// directory.
     ///
     /// # Errors
     /// When one of these steps or an earlier write fails. Then no checkpoint is published.
@@ -384,7 +385,7 @@ impl<'a> CheckpointWriter<'a> {
         self.scratch.publish(self.header.executed, self.promised)
     }
 
-    /// Completes the file, and leaves the rest of [`finish`](Self::finish) for later.
+    /// Completes the file like [`finish`](Self::finish), but leaves the final sync, the verification and the rename for later.
     ///
     /// # Errors
     /// When completing the file fails, or an earlier write has failed.
@@ -454,7 +455,7 @@ impl<'a> CheckpointWriter<'a> {
 }
 
 impl Write for CheckpointWriter<'_> {
-    /// Accepts pieces of any size. The file depends only on their concatenation [STOR-78].
+    /// Accepts writes of any size. The resulting file does not depend on how the data is split into writes [STOR-78].
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(kind) = self.error {
             return Err(kind.into());
@@ -475,13 +476,15 @@ pub struct CopyRequest {
     pub decree: Decree,
     /// The announced file size. 0 means unknown, which is allowed only for checkpoint 0 [HARD-47].
     pub size: u64,
-    /// The highest ballot of the copy is raised to this value [STOR-53].
+    /// The ballot that this member has promised. If the promised ballot in the copied checkpoint's header is lower, it is raised to this
+    /// value [STOR-53].
     pub promised: Ballot,
     /// The longest accepted header. Derive it from the message limit [HARD-38].
     pub max_header: u64,
 }
 
-/// Copies a checkpoint from a learn stream and publishes it [STOR-53] [XFER-23]. The reader handles timeouts: any read error ends the copy.
+/// Copies a checkpoint from another member's learn port and gives it its final name [STOR-53] [XFER-23]. The reader handles timeouts: any
+/// read error ends the copy.
 ///
 /// # Errors
 /// When the source fails or sends other data than requested, or the disk fails. No part of the file remains.
@@ -506,7 +509,7 @@ pub(super) fn begin_copy(
     Ok((header, expected))
 }
 
-/// Receives the file from the offset `received` on, and publishes it.
+/// Receives the rest of a checkpoint file, starting at the offset `received`, and gives the file its final name.
 pub(super) fn finish_copy(
     mut scratch: Scratch<'_>,
     header: &CheckpointHeader,
@@ -549,8 +552,8 @@ fn expected_size(header: &CheckpointHeader, announced: u64) -> Result<Option<u64
             Err(PublishError::Announced { announced, header })
         }
         Some(header) => Ok(Some(header)),
-        // The size may be unknown only for the checkpoint of a bootstrap: the process that wrote that file does not know its size
-        // [HARD-47].
+        // An announced size of 0 means unknown. That is allowed only for checkpoint 0, which a bootstrap writes, because the process that
+        // wrote that file may not know its size [HARD-47].
         None if announced == 0 && header.executed != Decree::ZERO => Err(PublishError::UnknownSize),
         None => Ok((announced != 0).then_some(announced)),
     }
@@ -570,7 +573,7 @@ fn receive_header(source: &mut dyn Read, cap: u64) -> Result<CheckpointHeader, P
     }
     let header = CheckpointHeader::decode(&bytes.into())?;
     if header.encoded_len() != length {
-        // The body would start at another offset than its reader expects [STOR-32].
+        // The header's length field is wrong, so a reader would look for the body at the wrong offset [STOR-32].
         return Err(HeaderError::Length(length).into());
     }
     Ok(header)

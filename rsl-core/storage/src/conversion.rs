@@ -1,4 +1,5 @@
-//! Changes the files of a stopped replica for another version, other members or a legacy replica: `rsl convert`.
+//! Implements `rsl convert`, which changes the files of a stopped replica so that they work with another protocol version, with other
+//! members, or with the legacy library.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,11 +34,11 @@ pub struct Conversion<'a> {
     pub(super) dir: &'a Path,
     /// Whether to truncate every log after its last record.
     pub truncate: bool,
-    /// Make the directory the start of a new set with these members.
+    /// If set, the directory is converted for a new set that starts with these members.
     pub members: Option<Vec<Node>>,
-    /// The version for the checkpoints.
+    /// The protocol version to convert the checkpoints to.
     pub checkpoint_version: Option<ProtocolVersion>,
-    /// Other members for the logged reconfigurations of these decrees.
+    /// Replacement member lists for reconfigurations in the log. Each list comes with the decree of its reconfiguration.
     pub log_members: Vec<(Decree, Vec<Node>)>,
 }
 
@@ -47,7 +48,7 @@ impl fmt::Debug for Conversion<'_> {
     }
 }
 
-/// One file that is changed.
+/// One change that a conversion makes to a file.
 #[derive(Debug)]
 enum Change {
     Cut {
@@ -99,20 +100,21 @@ impl fmt::Display for Change {
     }
 }
 
-/// What a [`Conversion`] will do, and what prevents it.
+/// The changes that a [`Conversion`] will make, and any problems that prevent the conversion.
 #[derive(Debug, Default)]
 pub struct ConversionPlan {
     changes: Vec<Change>,
-    /// New members of the logged reconfigurations.
+    /// The replacement member list for each reconfiguration in the log, by decree.
     sets: BTreeMap<Decree, MemberSet>,
-    /// The history that a replica would start with before the changes. `None` if the conversion only detaches the journal.
+    /// The state and the log entries that a replica would restore before the conversion. `None` if the conversion only detaches the
+    /// directory from its journal.
     before: Option<History>,
     /// What prevents the conversion, one line for each problem.
     pub problems: Vec<String>,
 }
 
 impl ConversionPlan {
-    /// One line for each change.
+    /// Describes the planned changes, one line for each.
     #[must_use]
     pub fn changes(&self) -> Vec<String> {
         self.changes.iter().map(ToString::to_string).collect()
@@ -120,7 +122,8 @@ impl ConversionPlan {
 }
 
 impl<'a> Conversion<'a> {
-    /// A conversion that only makes the directory independent of its journal.
+    /// Creates a conversion with no options set. It only moves entries from the journal to the logs, so that the directory no longer needs
+    /// the journal.
     #[must_use]
     pub fn new(disk: &'a Arc<dyn Disk>, dir: &'a Path) -> Conversion<'a> {
         Conversion {
@@ -133,7 +136,7 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Checks all files. Only reads.
+    /// Checks all files and returns the changes that the conversion would make. Writes nothing.
     ///
     /// # Errors
     /// When the disk fails.
@@ -147,7 +150,8 @@ impl<'a> Conversion<'a> {
             }
         }
         let listing = Listing::read(&**self.disk, self.dir)?;
-        // If a file cannot be read, the guard against legacy programs may still be needed, so it stays.
+        // Remove the guard file, which keeps legacy programs from starting, only if it is known to be unnecessary. If any file cannot be
+        // read, the guard file stays.
         if listing.has(LEGACY_GUARD_FILE) && matches!(LegacyBarrier::find(&**self.disk, self.dir), Ok(None)) {
             plan.changes.push(Change::Guard);
         }
@@ -170,7 +174,8 @@ impl<'a> Conversion<'a> {
             let (held, proved) =
                 (history.start.accepted.decree(), read_progress(&**self.disk, self.dir)?.chosen);
             if self.members.is_none() && held < proved {
-                // Refuse: once the logs are truncated, a legacy replica would vote although entries are missing.
+                // Refuse the conversion, because log entries are missing. Once the logs are truncated, a legacy replica would not notice
+                // the loss and would vote.
                 plan.problems.push(format!(
                     "the logs end at decree {held}, but have reached beyond {proved} ({PROGRESS_FILE}): let this library learn the rest"
                 ));
@@ -186,8 +191,8 @@ impl<'a> Conversion<'a> {
             }
         }
         if let Some(members) = &self.members {
-            // Without a record after the checkpoint, a starting replica would conclude that its logs are lost, and wait for the other
-            // members.
+            // If the log has no record after the checkpoint, plan to write one. Otherwise a starting replica would conclude that its logs
+            // are lost, and wait for the other members.
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
             let lineage = self.new_lineage(members, history.start.accepted.decree());
@@ -204,8 +209,9 @@ impl<'a> Conversion<'a> {
         Ok(plan)
     }
 
-    /// The lineage of the new set. All directories of the old set derive the same value. `None` if the old set has no identity: the new set
-    /// then agrees on an identity as a legacy set does.
+    /// Returns the lineage of the new set: its identity, and the sets that it was derived from. All member directories of the old set give
+    /// the same result. Returns `None` if the old set has no identity. The new members then agree on an identity, as those of a legacy set
+    /// do.
     fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
         let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
@@ -296,7 +302,8 @@ impl<'a> Conversion<'a> {
             }
             if votes > 0 {
                 plan.changes.push(Change::Log { log: *log, votes });
-                // The rewrite would refuse this log. Refuse now, before other files are changed.
+                // Rewriting this log would fail later, because records follow its damaged part. Report the problem now, before any file is
+                // changed.
                 if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&**self.disk, &path) {
                     plan.problems.push(error.to_string());
                 }
@@ -356,8 +363,8 @@ impl<'a> Conversion<'a> {
         if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
             && let Some(checkpoint) = start.checkpoint
         {
-            // Mark the checkpoint as a copy, because it may be ahead of the logs. That is allowed only for a copy or after a recorded data
-            // loss, and the record of the loss is removed below [V7-21].
+            // Mark the checkpoint as copied from elsewhere, because it may be ahead of the logs. A replica accepts such a checkpoint only
+            // if it has this mark or if a data loss is recorded, and the code below removes the record of the loss [V7-21].
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         for change in &plan.changes {
@@ -387,17 +394,18 @@ impl<'a> Conversion<'a> {
             disk.sync_dir(self.dir)?;
         }
         if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
-            // Earlier releases leave `relearn` set in the promise file after they have fetched the missing votes. Clear it, or it would
-            // keep a legacy program from starting.
+            // Earlier releases leave `relearn` set in the promise file even after the replica has fetched its missing log entries. Clear
+            // the field, because it would otherwise keep a legacy program from starting.
             directory.finish_relearning()?;
         }
-        // This step comes last: if the conversion is interrupted, the replica must not vote among its old members.
+        // Remove the files that record a data loss only after all other changes. If the conversion is interrupted, they keep the replica
+        // from voting in its old set.
         if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
         self.check(plan).map_err(wrong_result)
     }
 
-    /// Starts the log with the next vote of the checkpoint. If that vote is only a placeholder with the empty ballot, logs a promise
-    /// instead.
+    /// Writes the log entry in the checkpoint's header as the first record of the log. If that entry is only a placeholder with the empty
+    /// ballot, logs a promise instead.
     fn write_first_record(
         &self,
         directory: &Directory,
@@ -424,7 +432,8 @@ impl<'a> Conversion<'a> {
 
     fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
         let Some(before) = &plan.before else {
-            // The conversion has only detached the journal. That does not affect whether a replica can start from the other files.
+            // The conversion has only detached the directory from its journal, so check only that. It does not affect whether a replica can
+            // start from the other files.
             return require_equal(
                 "the use of a journal",
                 read_journal_mark(&**self.disk, self.dir)?.is_some(),
@@ -437,7 +446,8 @@ impl<'a> Conversion<'a> {
             require_equal("what has to be learned again", after.start.relearn, before.start.relearn)?;
             return after.require_same_as(before);
         };
-        // Check each member, because a replica treats its own checkpoint differently from a copied one.
+        // Simulate a start as each of the new members, because a replica treats a checkpoint that it wrote itself differently from one that
+        // another member wrote.
         for node in members {
             let after = History::of_new_member(self.disk, self.dir, node.id)?;
             after.require_same_as(before)?;

@@ -36,9 +36,9 @@ pub enum DirectoryError {
     /// Creating or reading the path failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The path.
+        /// The path on which the operation failed.
         path: PathBuf,
-        /// The error of the system.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// The journal cannot be opened, or its records cannot be written to the logs.
@@ -46,12 +46,12 @@ pub enum DirectoryError {
     Journal {
         /// The journal, or the data directory that needs it.
         path: PathBuf,
-        /// The error of the system, or the damage.
+        /// The operating system's error, or a description of the damage.
         source: io::Error,
     },
 }
 
-/// What to do about an error of a journal.
+/// Returns advice for the operator on how to fix a journal error.
 fn journal_advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -68,8 +68,8 @@ fn journal_advice(error: &io::Error) -> &'static str {
     }
 }
 
-/// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1]. The path
-/// is used literally [HARD-59]. Slashes and backslashes in the id separate names, as they do with legacy.
+/// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1]. The path is used
+/// literally [HARD-59]. Slashes and backslashes in the id separate path components, as in the legacy library.
 ///
 /// # Errors
 /// When the member id cannot be part of a path [HARD-62].
@@ -82,7 +82,7 @@ pub fn data_directory(
         return Ok(working.to_owned());
     }
     let id = member.as_bytes();
-    // On Windows a colon would make the rest a path of its own.
+    // Refuse a colon on Windows, where it would make the id a separate path instead of a subdirectory, as in `C:x`.
     let is_refused = |byte: &u8| byte.is_ascii_control() || cfg!(windows) && *byte == b':';
     if id.is_empty() || id.iter().any(is_refused) {
         return Err(DirectoryError::MemberId(member));
@@ -102,7 +102,7 @@ fn create_leaf(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
     disk.create_dir(path).map_err(|source| DirectoryError::Io { path: path.to_owned(), source })
 }
 
-/// Adds the path to an error of the system.
+/// Returns a function that adds `path` to an I/O error.
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     move |source| DirectoryError::Io { path: path.to_owned(), source }
 }
@@ -115,7 +115,8 @@ pub(super) fn parent(path: &Path) -> &Path {
 /// Syncs the parent of a directory, because the directory may be new and its name not durable.
 pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.sync_dir(parent(path)) {
-        // A process that may not read the parent did not create the directory. The creator of the directory synced the parent long ago.
+        // If this process may not read the parent directory, it did not create the directory. Whoever did has synced the parent long ago,
+        // so the error can be ignored.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
@@ -124,13 +125,14 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
-    /// The original disk, kept only if `disk` is [pinned](Disk::hold) to the open directory. Unlike `disk`, it resolves the path on every
-    /// call, so it may reach a different directory.
+    /// The disk that the directory was opened with. It is kept only if the field `disk` is [pinned](Disk::hold) to the open directory. This
+    /// disk resolves the path on every call, so it may reach a different directory than the pinned one.
     pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
     next_temp: AtomicU64,
-    /// Locked while the promise file, the guard file or a reason for the guard changes, because several threads make such changes.
+    /// Serializes changes to the promise file, to the guard file that keeps legacy programs from starting, and to the files that make the
+    /// guard necessary. Several threads make such changes.
     changing: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
@@ -181,9 +183,9 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Opens `path`: creates it and `Temp` if they are missing, takes the lock, and deletes the files in `Temp`
-    /// [STOR-2] [STOR-3]. If the last run used a [`Journal`](super::Journal), the records that only the journal contains are
-    /// written to the log. The guard against legacy programs is created or removed as the other files demand.
+    /// Opens `path`: creates it and its `Temp` subdirectory if they are missing, takes the lock, and deletes the files in
+    /// `Temp` [STOR-2] [STOR-3]. If the replica used a [`Journal`](super::Journal) when it last ran, the entries that only the journal
+    /// contains are written to the log. The guard file, which keeps legacy programs from starting, is created or removed as needed.
     ///
     /// # Errors
     /// When another replica uses the directory, the disk fails, or the journal cannot be read.
@@ -198,7 +200,8 @@ impl Directory {
     ) -> Result<Directory, DirectoryError> {
         let mut directory = Directory::lock(disk, path)?;
         let disk = &*directory.disk;
-        // Update the legacy guard file first, because the next step fails if the journal is unreadable.
+        // First update the guard file, which keeps legacy programs from starting. It must be correct even if the next step fails because
+        // the journal is unreadable.
         guard::update(disk, path).map_err(failed(path))?;
         journal::recover(disk, path, earlier)
             .map_err(|source| DirectoryError::Journal { path: path.to_owned(), source })?;
@@ -211,7 +214,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Takes the lock and prepares `Temp`. The logs may still lack records of a journal.
+    /// Locks the directory and prepares its `Temp` subdirectory. It does not replay the journal, so the logs may still lack entries.
     pub(super) fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         create_leaf(&*disk, path)?;
         let lock = disk.lock(path)?;
@@ -227,7 +230,8 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Without `SIGN_FILE`, an earlier release would conclude that a legacy program has run here.
+            // Keep the marker file `SIGN_FILE`. Without it, an earlier release would conclude that a legacy program has run in this
+            // directory.
             if entry.is_file
                 && entry.name != SIGN_FILE
                 && super::partial_copy::source_in(&entry.name).is_none()
@@ -275,8 +279,9 @@ impl Directory {
         self.forget(&LOSS_FILES)
     }
 
-    /// Deletes the progress, vouch, repairs and execution files. Call this when the directory no longer holds the history that these files
-    /// describe. The log stays marked as possibly incomplete, as in any empty directory.
+    /// Deletes the files that describe the directory's log: how far it had reached (`progress.dat`), how far it was executed
+    /// (`execution.txt`), and what operators have ordered for it (`vouched`, `repairs.dat`). Call this when the directory no longer holds
+    /// that log. The member's log still counts as possibly incomplete, as in any empty directory.
     ///
     /// # Errors
     /// When the disk fails.
@@ -340,7 +345,7 @@ impl Directory {
         }
     }
 
-    /// Writes the highest defunct configuration number [STOR-7] [HARD-51] [HARD-52].
+    /// Stores in `defunct.txt` the number of the newest configuration that is known to be obsolete [STOR-7] [HARD-51] [HARD-52].
     ///
     /// # Errors
     /// When the disk fails. Then the file keeps the old number.
@@ -402,7 +407,7 @@ impl Directory {
         guard::update(&*self.disk, &self.path)
     }
 
-    /// Stores which journal makes the log records durable from now on. Call it before the first record is written.
+    /// Stores in the directory which journal the log uses from now on. Call this before the first log record is written.
     ///
     /// # Errors
     /// When the disk fails.
@@ -412,7 +417,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Notes that all logs are synced, so that the next start needs no journal.
+    /// Records on disk that all logs are synced, so that the next start needs no journal.
     ///
     /// # Errors
     /// When the disk fails. Then the next start reads the journal.
@@ -443,7 +448,7 @@ impl Directory {
 pub struct Listing {
     /// Decrees of the checkpoints, ascending.
     pub checkpoints: Vec<Decree>,
-    /// Decrees of the logs, ascending.
+    /// The decrees in the names of the log files, in ascending order.
     pub logs: Vec<Decree>,
     /// Names that resemble logs or checkpoints but do not have the exact form. They are ignored [HARD-57].
     pub foreign: Vec<String>,
@@ -463,7 +468,8 @@ impl Listing {
             match FileName::parse(&entry.name).filter(|_| entry.is_file) {
                 Some(FileName::Log(decree)) => listing.logs.push(decree),
                 Some(FileName::Checkpoint(decree)) => listing.checkpoints.push(decree),
-                // Legacy mistakes directories for files.
+                // A subdirectory that is named like a log or a checkpoint also counts as foreign, because the legacy library would mistake
+                // it for such a file.
                 None if is_foreign(&entry.name) || FileName::parse(&entry.name).is_some() => {
                     listing.foreign.push(entry.name.clone());
                 }
@@ -481,7 +487,7 @@ impl Listing {
         FileName::Checkpoint(decree).to_string()
     }
 
-    /// The names of the files that hold the history: logs, checkpoints and the marks of copied checkpoints.
+    /// Returns the names of the logs, the checkpoints, and the marker files that identify checkpoints copied from elsewhere.
     pub fn history(&self) -> impl Iterator<Item = String> + '_ {
         let logs = self.logs.iter().copied().map(FileName::Log);
         let checkpoints = self.checkpoints.iter().copied().map(FileName::Checkpoint);

@@ -61,10 +61,10 @@ pub trait DiskFile: ReadAt + Send + Sync {
         let _ = end;
     }
 
-    /// Lets later reads fetch the bytes from the device, if the system allows that.
+    /// Evicts the file from the page cache if the system allows that, so that later reads come from the device.
     fn leave_cache(&self) {}
 
-    /// Releases the cache of the synced bytes before `end`, which are unlikely to be read. This is only a hint.
+    /// Evicts the synced bytes before `end` from the page cache, because they are unlikely to be read. This is only a hint.
     fn leave_cache_before(&self, end: u64) {
         let _ = end;
     }
@@ -75,10 +75,9 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// When the device fails. The bytes written since the last sync may then be lost, even if a later sync succeeds.
     fn sync(&self) -> io::Result<()>;
 
-    /// Makes the bytes from `from` to the end, and the size, durable even if an earlier write or sync of them failed
-    /// in this or another process. Writes the same bytes again, then syncs [HARD-63]. No other thread or process may
-    /// write meanwhile. The modification time should stay the same, because it tells the age of the last record
-    /// [XFER-32].
+    /// Makes the file's size and all bytes from the offset `from` onwards durable, even if an earlier write or sync of those bytes failed
+    /// in this or another process. Writes the same bytes again, then syncs [HARD-63]. No other thread or process may write meanwhile. The
+    /// modification time should stay the same, because it tells the age of the last record [XFER-32].
     ///
     /// # Errors
     /// When the device fails. Then nothing is known to be durable; the contents are unchanged.
@@ -125,7 +124,7 @@ pub enum OpenMode {
 pub struct DirEntry {
     /// The name. A name that is not UTF-8 is converted lossily and matches no file of the replica.
     pub name: String,
-    /// A regular file.
+    /// Whether the entry is a regular file.
     pub is_file: bool,
     /// The file's size in bytes.
     pub size: u64,
@@ -133,7 +132,7 @@ pub struct DirEntry {
     pub modified: Duration,
 }
 
-/// Keeps a directory locked until it is dropped.
+/// A guard that keeps a directory locked until the guard is dropped.
 pub trait DirLock: Send + Sync {
     /// Checks what the locked path refers to now. A system that cannot check this reports that nothing has changed.
     fn place(&self) -> LockPlace {
@@ -162,7 +161,7 @@ pub enum LockError {
         /// The process that holds the lock, if it is known.
         holder: String,
     },
-    /// Trying the lock failed.
+    /// An error occurred during the attempt to take the lock.
     #[error("locking failed: {0}")]
     Io(#[from] io::Error),
 }
@@ -190,8 +189,8 @@ pub trait Disk: Send + Sync {
     /// Lists the names in a directory, in any order.
     ///
     /// # Errors
-    /// `NotFound`, and errors of the device. Also when a single entry cannot be examined, because its contents must
-    /// not count as missing [HARD-64].
+    /// `NotFound`, and errors of the device. The call also fails if any one entry cannot be examined, so that the caller does not mistake
+    /// that file for a missing one [HARD-64].
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>>;
 
     /// Creates a directory unless it exists. Its parent must exist. Its name is durable after a sync of the parent.
@@ -200,8 +199,8 @@ pub trait Disk: Send + Sync {
     /// When the device fails.
     fn create_dir(&self, directory: &Path) -> io::Result<()>;
 
-    /// Waits until the names in a directory are on stable storage. Some file systems cannot sync directories; there
-    /// it does what is possible.
+    /// Waits until the names in a directory are on stable storage. On file systems that cannot sync directories, this is only a best
+    /// effort.
     ///
     /// # Errors
     /// When the device fails.
@@ -219,7 +218,7 @@ pub trait Disk: Send + Sync {
     /// Locks a directory, or reports which process holds the lock [DEC-26].
     ///
     /// # Errors
-    /// When the lock is held or cannot be tried.
+    /// When the lock is already held, or an error occurs during the attempt to take it.
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError>;
 
     /// Returns a view of this disk that pins `directory`. Paths below it keep referring to the same directory, even after it is renamed,
@@ -229,7 +228,7 @@ pub trait Disk: Send + Sync {
         None
     }
 
-    /// Opens a file of the operating system for reading, for a caller that needs its descriptor.
+    /// Opens a file for reading as a `std::fs::File`, for a caller that needs the file descriptor.
     ///
     /// # Errors
     /// Like [`open`](Self::open).

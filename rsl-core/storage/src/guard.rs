@@ -1,8 +1,8 @@
 //! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged votes.
 //!
-//! The file exists as long as [`LegacyBarrier::find`] reports a barrier. It is persisted before a barrier is created, and deleted only
-//! after the removal of the last barrier is durable. At worst a crash leaves an unneeded guard file, which is deleted when the directory is
-//! next opened.
+//! A barrier is a condition that makes such a start unsafe. The file exists as long as [`LegacyBarrier::find`] reports a barrier. The file
+//! is persisted before a barrier is created, and deleted only after the removal of the last barrier is durable. At worst a crash leaves an
+//! unneeded guard file, which is deleted when the directory is next opened.
 
 use std::fmt;
 use std::io::{self, Seek as _};
@@ -26,15 +26,16 @@ const TEXT: &[u8] =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LegacyBarrier {
-    /// Acknowledged votes may be only in a journal.
+    /// Some acknowledged log entries may exist only in a journal, which a legacy program cannot read.
     Journal,
     /// The replica has yet to fetch entries that it may have lost, or the file that records such a loss is damaged.
     Learning,
-    /// The newest checkpoint has a vote of version 7. A legacy program would skip it and start from an older state.
+    /// The newest checkpoint contains a log entry of protocol version 7. A legacy program would skip that checkpoint and start from an
+    /// older state.
     LinkedCheckpoint(Decree),
     /// The set has non-voting members. A legacy program would count them for its majorities.
     NonVoting,
-    /// The newest checkpoint only points to a state on disk.
+    /// The newest checkpoint does not contain the state. It only refers to the application's store on disk.
     StateOnDisk,
     /// The replica has stopped, because the requests that it executed differ from those of a majority.
     Differs,
@@ -59,8 +60,8 @@ impl LegacyBarrier {
         LegacyBarrier::among(disk, dir, &Listing::read(disk, dir)?)
     }
 
-    /// Returns `NonVoting` if the logs show a configuration with non-voting members. The identity file is not enough, because it records
-    /// such members only after this release has run in their configuration.
+    /// Returns `NonVoting` if the logs show a configuration with non-voting members. The identity file also has a flag for such members,
+    /// but that flag is set only after this release of the library has run with that configuration.
     #[must_use]
     pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
         let mut sets =
@@ -100,14 +101,14 @@ impl LegacyBarrier {
             match CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(decree).to_string())) {
                 Ok(mut checkpoint) => return LegacyBarrier::in_checkpoint(&mut checkpoint),
                 Err(CheckpointError::Io(error)) => return Err(error),
-                // Every program skips a damaged checkpoint.
+                // Skip a damaged checkpoint, as both this library and the legacy library do at startup.
                 Err(_) => {}
             }
         }
         Ok(None)
     }
 
-    /// Two texts for the operator: the reason for the barrier, and the remedy.
+    /// Returns two messages for the operator: why a legacy program must not start here, and what to do about it.
     #[must_use]
     pub const fn texts(self) -> (&'static str, &'static str) {
         match self {
@@ -146,21 +147,23 @@ impl fmt::Display for LegacyBarrier {
     }
 }
 
-/// Creates the guard file durably. Call it before any change that makes the directory unsafe for a legacy program.
+/// Durably creates the guard file, which keeps a legacy program from starting. Call this before any change that makes the directory unsafe
+/// for such a program.
 pub(super) fn raise(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.open(&dir.join(LEGACY_GUARD_FILE), OpenMode::Create) {
-        // An earlier process may have created the guard file without a sync.
+        // The guard file already exists. Sync the directory anyway, because the process that created the file may not have done so.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         created => created?.write_at(0, TEXT)?,
     }
     disk.sync_dir(dir)
 }
 
-/// Creates the guard file if the directory has a `LegacyBarrier`, and removes it otherwise. The caller ensures that no barrier arises
-/// during the call.
+/// Creates the guard file, which keeps legacy programs from starting, if the directory is unsafe for them (see `LegacyBarrier`). Otherwise
+/// removes that file. The caller must ensure that the directory does not become unsafe during the call.
 pub(super) fn update(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let listing = Listing::read(disk, dir)?;
-    // If one of the examined files is unreadable, leave the guard unchanged. The code that needs the unreadable file reports the error.
+    // If one of the examined files is unreadable, neither create nor remove the guard file. The code that needs the unreadable file reports
+    // the error.
     let Ok(barrier) = LegacyBarrier::among(disk, dir, &listing) else { return Ok(()) };
     match (barrier, listing.has(LEGACY_GUARD_FILE)) {
         (Some(_), false) => raise(disk, dir),

@@ -104,7 +104,7 @@ impl Disk for Held {
         let Err(error) = fs::mkdirat(from, rest, Mode::from_raw_mode(0o777)) else { return Ok(()) };
         match fs::statat(from, rest, AtFlags::empty()) {
             Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => Ok(()),
-            // A path that cannot be examined may exist [HARD-64].
+            // The path cannot be examined, so it may exist. Report this error instead of treating the path as missing [HARD-64].
             Err(unknown) if unknown != rustix::io::Errno::NOENT => Err(unknown.into()),
             _ => Err(error.into()),
         }

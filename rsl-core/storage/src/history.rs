@@ -1,4 +1,5 @@
-//! The history that a replica would start with, in a form that a tool can compare before and after it changes the directory.
+//! Describes the state and the log entries that a replica would restore at startup. A tool compares this description before and after it
+//! changes the directory.
 
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
@@ -20,12 +21,12 @@ use crate::format::Progress;
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Checksum, Vote};
 
-/// The result of a simulated start, which writes nothing.
+/// The result of simulating a replica's startup without writing to disk.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) start: PlannedStart,
     pub(super) notes: Vec<Note>,
-    /// The accepted votes after the executed state, oldest first.
+    /// The log entries that have been accepted but not yet executed, oldest first.
     pub(super) tail: Vec<Vote>,
     /// The vote for the first decree after the loaded checkpoint, as the checkpoint's header stores it.
     pub(super) saved_next: Option<Vote>,
@@ -46,7 +47,8 @@ impl History {
         History::read_with(disk, dir, &settings(member, ProtocolVersion::V6), Help::None, usable)
     }
 
-    /// Like [`read`](Self::read), for a replica that writes its log over zeroes. Its last record may lack any pages.
+    /// Like [`read`](Self::read), for a replica that preallocates its log with zeroes. After a crash, any page of the last record in such a
+    /// log may be missing.
     pub(super) fn read_over_zeroes(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -95,8 +97,8 @@ impl History {
         let saved =
             name.map(|name| CheckpointReader::open(&**disk, &name)).transpose().map_err(io::Error::other)?;
         let saved = saved.as_ref().map(CheckpointReader::header);
-        // If the votes have version 1 or 2, prefer the checkpoint's version. A conversion may have upgraded the checkpoint to store
-        // members.
+        // If the log entries have protocol version 1 or 2, prefer the checkpoint's version. Versions 1 and 2 cannot store a list of
+        // members, so a conversion may have upgraded the checkpoint.
         let version = version
             .filter(|version| version.has_configuration())
             .or(saved.map(|header| header.version))
@@ -105,17 +107,17 @@ impl History {
         Ok(History { start, notes: plan.notes, tail, saved_next, version, contents: sum.value() })
     }
 
-    /// Reads `dir` as its own member would at startup, assuming that the application loads every intact checkpoint.
+    /// Reads `dir` as the member that owns it would at startup, assuming that the application loads every intact checkpoint.
     pub(super) fn of_owner(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<History> {
         History::read(disk, dir, owner(&**disk, dir), &mut |_| true)
     }
 
-    /// The accepted vote for a decree that is not executed.
+    /// Returns the log entry for `decree`, if it has been accepted but not yet executed.
     pub(super) fn vote_at(&self, decree: Decree) -> Option<&Vote> {
         self.tail.iter().find(|vote| vote.decree() == decree)
     }
 
-    /// Whether the history ends with a checkpoint that no log record follows.
+    /// Whether the directory has a checkpoint but no log record after it.
     pub(super) fn lacks_record(&self) -> bool {
         let PlannedStart { checkpoint, accepted, promised, logs, .. } = &self.start;
         let has_history =
@@ -127,12 +129,13 @@ impl History {
         has_history && !logs.iter().any(holds_it)
     }
 
-    /// Fails unless this history has the state and the requests of `before`.
+    /// Fails unless this directory restores the same state and the same requests as those in `before`.
     pub(super) fn require_contents_of(&self, before: &History) -> io::Result<()> {
         require_equal("the checksum of state and requests", self.contents, before.contents)
     }
 
-    /// Fails unless this history ends at the same position as `before`, with the same state and requests.
+    /// Fails unless this directory restores the same state and the same requests as those in `before`, and its log ends at the same
+    /// position.
     pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
         let (now, then) = (&self.start, &before.start);
         require_equal("the last executed decree", now.executed, then.executed)?;
@@ -164,7 +167,7 @@ pub(super) fn require_equal<T: PartialEq + std::fmt::Debug>(
     Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what} is {found:?} instead of {meant:?}")))
 }
 
-/// The error for a result that fails its check.
+/// Wraps `error` to tell the operator that the files just written have failed verification and must not be used.
 pub(super) fn wrong_result(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the result must not be used: {error}"))
 }
@@ -190,7 +193,8 @@ pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSet
     RestoreSettings {
         member,
         version,
-        // Assume that the caller supplies members. The history does not depend on who they are.
+        // Act as if initial members were given. An empty list is enough, because the members do not affect which state and log entries are
+        // restored.
         initial_members: Some(Arc::default()),
         retention: Retention::default(),
         refuse_damaged_tail: false,
@@ -198,7 +202,7 @@ pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSet
     }
 }
 
-/// The checksum of all that a reader yields.
+/// Reads `reader` to its end, and returns the checksum of the bytes.
 pub(super) fn checksum_of(reader: &mut dyn Read) -> io::Result<Checksum> {
     let (mut sum, mut piece) = (Checksum::new(), vec![0; 64 * 1024]);
     loop {
@@ -209,7 +213,7 @@ pub(super) fn checksum_of(reader: &mut dyn Read) -> io::Result<Checksum> {
     }
 }
 
-/// An application whose state is a checksum.
+/// A stand-in for the application during a simulated start. It only computes a checksum of the state and the requests that it receives.
 struct Recorder<'a> {
     usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool,
     sum: Checksum,

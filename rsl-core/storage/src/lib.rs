@@ -38,7 +38,7 @@
 //! | `guard.rs` | the file that keeps a legacy program from starting, and the reasons for it |
 //! | `history.rs` | the history that a replica would start with, for tools that check their result |
 //! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
-//! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
+//! | `new_set.rs` | [`Survivor`]: creates a new set from the surviving files of an old set |
 //! | `tools/` | all that `rsl backup`, `restore`, `recover`, `convert` and `vouch` decide and write |
 //! | `tests/` | the tests |
 //!

@@ -1,5 +1,5 @@
-//! The position of each vote in the served log files. The log writer, the learn server and the read-back of chosen
-//! votes share this index [STOR-27] [STOR-28].
+//! An index of the file offset of each log entry. It is shared by the log writer, the server on the learn port, and the code that reads
+//! committed entries back from disk [STOR-27] [STOR-28].
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,7 +12,7 @@ use crate::format::{FaultReason, FileName, LogFault, LogScanner, Record, Step};
 use crate::types::Decree;
 use crate::wire::Vote;
 
-/// The served log files. Any thread may read the index; only the log writer adds to it.
+/// An index of the log files that other members can fetch. Any thread may read the index; only the log writer adds to it.
 #[derive(Debug)]
 pub struct LogIndex {
     directory: PathBuf,
@@ -20,11 +20,11 @@ pub struct LogIndex {
     /// The logs that precede `files`, or `None` if older logs are not served [XFER-54]. They are read only for members that are catching
     /// up, and may be deleted at any time. Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
-    /// Learners cannot fetch the log from this decree or an earlier one; see `serve_after`.
+    /// Members that are catching up must start fetching the log after this decree; see `serve_after`.
     unserved: OnceLock<Decree>,
 }
 
-/// A served log file.
+/// A log file that other members can fetch.
 #[derive(Clone)]
 pub struct IndexedLog {
     pub(super) name: Decree,
@@ -37,8 +37,8 @@ pub struct IndexedLog {
     pub end: u64,
 }
 
-/// The file of an indexed log. Only the newest file stays open, because a replica that cannot delete its logs must
-/// not run out of file descriptors [HARD-103].
+/// The file of an indexed log. Only the newest file stays open, so that a replica that cannot delete its old logs does not run out of file
+/// descriptors [HARD-103].
 #[derive(Clone)]
 pub(super) enum LogFile {
     Open(Arc<dyn DiskFile>),
@@ -62,13 +62,13 @@ impl std::fmt::Debug for IndexedLog {
 }
 
 impl IndexedLog {
-    /// An empty log file, open for writing.
+    /// Creates the index of an empty log file that is open for writing.
     #[must_use]
     pub const fn new(name: Decree, file: Arc<dyn DiskFile>) -> IndexedLog {
         IndexedLog::without_votes(name, LogFile::Open(file))
     }
 
-    /// A log file that is opened for each read.
+    /// Creates the index of a log file that is not kept open, but is opened for each read.
     pub(super) const fn closed(name: Decree, disk: Arc<dyn Disk>) -> IndexedLog {
         IndexedLog::without_votes(name, LogFile::Closed(disk))
     }
@@ -96,7 +96,7 @@ impl IndexedLog {
         true
     }
 
-    /// Removes the votes of `decree` and later ones: a linked vote replaces them [V7-21].
+    /// Removes `decree` and all later decrees from the index, because a linked (pipelined) vote has replaced their votes [V7-21].
     pub(super) fn cut(&mut self, decree: Decree) {
         let kept = decree.0.saturating_sub(self.first.0);
         self.offsets.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
@@ -118,7 +118,7 @@ impl IndexedLog {
         self.offsets.get(usize::try_from(steps).ok()?).copied()
     }
 
-    /// The file of the newest log.
+    /// Returns this log's open file. Call this only on the newest log, which is always open.
     pub(super) fn open_file(&self) -> Arc<dyn DiskFile> {
         match &self.file {
             LogFile::Open(file) => Arc::clone(file),
@@ -161,14 +161,13 @@ impl std::fmt::Debug for Segment {
     }
 }
 
-/// Why a chosen vote could not be read from the log. The log is damaged, so its promises cannot be trusted either
-/// [HARD-376].
+/// Why a chosen vote could not be read from the log. The log is damaged, so the promises stored in it cannot be trusted either [HARD-376].
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {fault}", path.display())]
 pub struct ReadBackError {
     /// The log file.
     pub path: PathBuf,
-    /// The place and the cause.
+    /// Where in the log file the read failed, and why.
     #[source]
     pub fault: LogFault,
 }
@@ -208,7 +207,7 @@ impl LogIndex {
         *self.older() = Some(logs);
     }
 
-    /// The files that only learners read, oldest first.
+    /// Returns the old log files that are kept only for other members to catch up from, oldest first.
     pub fn older_files(&self) -> Vec<LogFileInfo> {
         self.older().iter().flatten().map(IndexedLog::info).collect()
     }
@@ -218,7 +217,8 @@ impl LogIndex {
         self.older().iter_mut().for_each(|older| older.retain(|log| log.name > through));
     }
 
-    /// The first decree at which a transfer can begin. `None` if there are no votes, or if serving older logs is not enabled.
+    /// The first decree that another member can fetch from these logs. `None` if there are no votes, or if serving older logs is not
+    /// enabled.
     pub fn first_served(&self) -> Option<Decree> {
         let (files, older) = (self.read(), self.older());
         let first = older.as_ref()?.iter().chain(&*files).find(|log| log.last().is_some())?.first;
@@ -235,13 +235,14 @@ impl LogIndex {
         &self.directory
     }
 
-    /// The files, oldest first.
+    /// Returns a description of each indexed log file, oldest first.
     #[must_use]
     pub fn files(&self) -> Vec<LogFileInfo> {
         self.read().iter().map(IndexedLog::info).collect()
     }
 
-    /// The name of the oldest file that must not be deleted. Execution and learners may read every log from there on.
+    /// Returns the name of the oldest log file that must be kept. That file and all later ones may still be read, to execute entries or to
+    /// serve members that are catching up.
     pub fn oldest(&self) -> Decree {
         self.read().front().map_or(Decree::ZERO, |log| log.name)
     }
@@ -255,8 +256,8 @@ impl LogIndex {
         files.push_back(log);
     }
 
-    /// Publishes durable records of the newest file: the votes among them with their offsets, and the end of the
-    /// records.
+    /// Adds newly durable records of the newest log file to the index. `votes` holds the decree and offset of each vote, and `end` is the
+    /// offset after the last record.
     pub(super) fn commit(&self, votes: &[(Decree, u64)], end: u64) {
         let mut files = self.write();
         let log = files.back_mut().expect("the file that is written is in the index");
@@ -283,7 +284,7 @@ impl LogIndex {
         self.find(decree).into_iter().map_while(open).collect()
     }
 
-    /// Like [`segments`](Self::segments), but the reader opens each file when it reaches it.
+    /// Like [`segments`](Self::segments), but returns only the paths and byte ranges. The caller opens each file when it needs that file.
     pub fn places(&self, decree: Decree) -> impl Iterator<Item = Place> + use<> {
         self.find(decree).into_iter().map(|(_, place)| place)
     }
@@ -291,7 +292,8 @@ impl LogIndex {
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
         let (needed, older) = (self.read(), self.older());
         let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
-        // A later file replaces this file's votes if it begins below this file's last decree. This happens only with linked votes [V7-21].
+        // A later log file replaces this file's votes if the later file's first decree is below this file's last decree. This happens only
+        // with the linked votes of protocol version 7 [V7-21].
         let is_replaced = |at: usize, last| {
             files
                 .iter()
@@ -361,8 +363,8 @@ impl LogIndex {
         None
     }
 
-    /// Removes the logs before `serve_from` from the index. If older logs are served, learners can still read the removed logs. The newest
-    /// log always stays [STOR-57].
+    /// Removes the logs before `serve_from` from the index. If older logs are served, members that are catching up can still read the
+    /// removed logs. The newest log always stays [STOR-57].
     pub fn trim(&self, serve_from: Decree) {
         let (mut files, mut older) = (self.write(), self.older());
         while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {

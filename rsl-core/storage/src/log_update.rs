@@ -1,5 +1,5 @@
-//! Changing log files while no replica uses them: cutting a log after its last record, and replacing the members of
-//! logged reconfigurations for debugging [STOR-74].
+//! Edits log files while no replica uses them. It can truncate a log after its last record or, for debugging, replace the member lists in
+//! logged reconfigurations [STOR-74].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,7 +50,7 @@ pub enum LogUpdateError {
     /// A record cannot be encoded in its version.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The new members cannot be used in the version of the vote.
+    /// The new member list is not valid in the vote's protocol version.
     #[error("decree {decree}: {error}")]
     Members {
         /// The decree of the reconfiguration.
@@ -60,7 +60,7 @@ pub enum LogUpdateError {
     },
 }
 
-/// Finds the end of the records in a log and what follows them. Only reads.
+/// Finds where the records of a log end, and classifies the bytes after them. The file is not modified.
 ///
 /// # Errors
 /// When the log cannot be read, or is damaged before its end.
@@ -82,19 +82,19 @@ fn scan(
             Err(fault) => return Err(LogUpdateError::Damaged { path: path.to_owned(), fault }),
         }
     };
-    // Complete records after the damage must stay. They tell a starting replica that it has to learn them again before it votes.
+    // Complete records after the damage must not be removed. They tell a starting replica which log entries it must fetch again before it
+    // votes.
     if end.tail != Tail::Zeros && scanner.find_from(end.offset + PAGE, |_, _| Some(()))?.is_some() {
         return Err(LogUpdateError::RecordsFollow { path: path.to_owned(), offset: end.offset });
     }
     Ok(end)
 }
 
-/// Truncates a log durably after its last record [DEC-20]. This removes zeroes, an incomplete page or a torn
-/// record. Returns the number of removed bytes.
+/// Truncates a log durably after its last record [DEC-20]. This removes zeroes, an incomplete page or a torn record. Returns the number of
+/// removed bytes.
 ///
 /// # Errors
-/// When the disk fails or the log is damaged. A damaged last record counts, because it may have been acknowledged
-/// [HARD-34].
+/// When the disk fails or the log is damaged. A damaged last record is also an error, because it may have been acknowledged [HARD-34].
 pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
     let end = log_end(disk, path)?;
     if let Tail::Damaged(_) = end.tail {
@@ -102,19 +102,19 @@ pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
     }
     let file = disk.open(path, OpenMode::Write)?;
     file.set_len(end.offset)?;
-    // A failed write of a replica, or an earlier call of this function, may have left bytes that are only in the page
-    // cache [HARD-63].
+    // Rewrite the file to make it durable. A replica's failed write, or an earlier call of this function, may have left bytes that are only
+    // in the page cache [HARD-63].
     file.rewrite(0)?;
     Ok(end.size - end.offset)
 }
 
-/// Writes `n.log` again with other members. The reconfiguration votes of the decrees in `members` get these members
-/// and keep their cookies. All other votes are copied unchanged, other records are encoded again, and a tolerated
-/// tail is dropped [STOR-74]. The new file has a temporary name until it is complete [HARD-58]. Returns the number of
-/// changed votes.
+/// Rewrites one log file with different member lists, and returns the number of changed votes. `members` maps the decrees of
+/// reconfiguration votes to their new lists. Those votes keep their cookies. All other votes are copied unchanged, other records are
+/// re-encoded, and any tolerated bytes after the last record are dropped [STOR-74]. The new file has a temporary name until it is
+/// complete [HARD-58].
 ///
 /// # Errors
-/// When the log is damaged, the members cannot be used, or the disk fails. Then the log stays unchanged.
+/// When the log is damaged, the members cannot be used, or the disk fails. The log then stays unchanged.
 pub fn update_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -124,7 +124,7 @@ pub fn update_log(
     let path = dir.join(FileName::Log(log).to_string());
     let source = disk.open(&path, OpenMode::Read)?;
     let mut changed = 0;
-    // A single log has at most a few hundred MiB.
+    // Build the whole log in memory, since one log file has at most a few hundred MiB.
     let mut bytes = Vec::new();
     scan(&*source, &path, &mut |record| {
         let updated = match record {
@@ -149,7 +149,7 @@ pub fn update_log(
     let file = disk.open(&temporary, OpenMode::Create)?;
     let written = file.write_at(0, &bytes).and_then(|()| file.sync());
     written.inspect_err(|_| {
-        // Best effort: a file with this name is not read as a log.
+        // Ignore a failure to remove the temporary file. Its name ensures that it is never read as a log.
         let _ = disk.remove(&temporary);
     })?;
     // Windows may refuse to replace an open file.
@@ -158,8 +158,9 @@ pub fn update_log(
     Ok(changed)
 }
 
-/// Copies a reconfiguration vote with other members and a new checksum. The relinquish flag is cleared, and the payload is kept only for a
-/// linked vote. The change breaks no link, because the next vote belongs to another configuration [V7-9] [V7-19].
+/// Returns a copy of a reconfiguration vote, with the member list replaced by `members` and a new checksum. The relinquish flag is cleared.
+/// The header's `payload` is kept only if the vote is linked to its predecessor. The change does not break the link from the next vote,
+/// because that vote belongs to another configuration [V7-9] [V7-19].
 pub(super) fn with_members(vote: &Vote, members: &MemberSet) -> Result<Vote, LogUpdateError> {
     let members = vote.reconfiguration().cloned().unwrap_or_default().succeeded_by(members.nodes.clone());
     let version = vote.version();

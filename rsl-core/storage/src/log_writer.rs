@@ -24,7 +24,7 @@ pub struct LogWriteError {
 
 /// The log that a running replica appends to. [`LogWriter`] writes log files; other record stores can implement this trait instead.
 pub trait AppendLog: std::fmt::Debug + Send {
-    /// Adds a record to the next write. With `new_log`, the record starts the log of that decree. It is not durable before
+    /// Adds a record to the next write. With `new_log`, the record starts the log of that decree. The record is not durable before
     /// [`flush`](Self::flush).
     ///
     /// # Errors
@@ -37,8 +37,8 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// When the storage fails. The failure is final: all further writes are refused [PROTO-30].
     fn flush(&mut self) -> Result<(), LogWriteError>;
 
-    /// Writes all appended records without waiting for the disk: the journal makes them durable. After the journal's commit,
-    /// [`journaled`](Self::journaled) must follow. By default the records are made durable here.
+    /// Writes all appended records without a sync, and relies on the journal to make them durable. Call [`journaled`](Self::journaled) once
+    /// the journal has committed. The default implementation ignores the journal and calls `flush`.
     ///
     /// # Errors
     /// Like [`flush`](Self::flush).
@@ -81,9 +81,9 @@ impl AppendLog for LogWriter {
 
 /// Appends records to the newest log file. One thread owns it.
 ///
-/// A log file ends with its last record [STOR-10], unless the records are written over preallocated zeroes
-/// [DEC-20]. In that case each record is written and synced alone. Complete records that follow a damaged one were
-/// therefore durable earlier, as in a log without zeroes.
+/// A log file ends with its last record [STOR-10], unless the records are written over preallocated zeroes [DEC-20]. In that case each
+/// record is written and synced alone. So if complete records follow a damaged record, the damage is not a torn write, just as in a log
+/// without zeroes.
 pub struct LogWriter {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -101,25 +101,26 @@ pub struct LogWriter {
     pending: Vec<Batch>,
     /// The number of records in `pending`.
     waiting: usize,
-    /// Whether the last appended record is a linked vote.
+    /// Whether the last appended record is a linked vote, which is a vote that identifies its predecessor.
     ends_linked: bool,
-    /// The writes that wait for the journal's commit. Each has the decrees and offsets of its votes, and the offset at which it ends.
+    /// The writes that are waiting for the journal to commit them. Each element lists the decree and offset of every vote in one write,
+    /// followed by that write's end offset.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
     spare: (Parts, Vec<(Decree, u64)>),
     failed: Option<LogWriteError>,
 }
 
-/// The maximum number of bytes between two syncs. A restart writes this much of the newest log again [HARD-63]. The
-/// value exceeds the longest batch of requests, so that one sync is enough for a batch.
+/// The maximum number of bytes written to the log between two syncs. A restart rewrites this many bytes at the end of the newest log, to
+/// make sure that they are durable [HARD-63]. The value exceeds the longest batch of requests, so that one sync is enough for a batch.
 pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
 
-/// At least this many of the newest bytes of a log stay in the page cache, for members that are a little behind. Older bytes are evicted:
-/// writes are much faster into pages that were just released, and the service keeps its own files cached.
+/// The minimum number of bytes at the end of a log that stay in the page cache, for members that are slightly behind. Older bytes are
+/// evicted, because writing into recently freed pages is much faster. Eviction also leaves room in the cache for the service's own files.
 const CACHED: u64 = 4 * 1024 * 1024;
 
-/// When records are written over preallocated zeroes, each needs its own sync. If more than this many wait, appending them together is
-/// faster.
+/// The maximum number of pending records that are written one by one over preallocated zeroes, each with its own sync. With more records,
+/// appending them all at once is faster.
 const MOST_ALONE: usize = 8;
 
 /// The largest buffer that is kept for reuse after a flush.
@@ -159,8 +160,8 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    /// Continues the newest file of `index`, which must not be empty. `zeroes_ahead` is the number of bytes that [`Preallocation`] zeroes
-    /// at a time; 0 means none.
+    /// Creates a writer that appends to the newest file of `index`. The index must have at least one file. `zeroes_ahead` is the number of
+    /// bytes that [`Preallocation`] zeroes at a time; 0 means none.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, index: LogIndex, newest: &IndexedLog, zeroes_ahead: usize) -> LogWriter {
         let file = newest.open_file();
@@ -255,9 +256,9 @@ impl LogWriter {
         std::mem::take(&mut self.pending)
     }
 
-    /// Releases the preallocated space after the records, so that the newest file also has the form that a legacy
-    /// replica expects. Call it after the last write. After a failure it releases nothing. When it succeeds, the log
-    /// needs no journal.
+    /// Releases the preallocated space after the records, so that the newest file also has the form that a legacy replica expects. Call it
+    /// after the last write. Nothing is released if an earlier write has failed. Once this call succeeds, the log no longer depends on the
+    /// journal.
     ///
     /// # Errors
     /// When the disk fails.
@@ -272,8 +273,8 @@ impl LogWriter {
         self.preallocation.release(&*self.file, self.end)
     }
 
-    /// Writes all appended records without waiting for the disk, and adds them to the next block of the journal. A new log
-    /// file is made durable here. When the journal has committed the block, [`journaled`](Self::journaled) must follow.
+    /// Writes all appended records without a sync, and adds them to the journal's next block. If the records start a new log file, this
+    /// call makes that file durable. Call [`journaled`](Self::journaled) once the journal has committed the block.
     ///
     /// # Errors
     /// Like [`flush`](Self::flush).
@@ -323,14 +324,15 @@ impl LogWriter {
         }
     }
 
-    /// Makes this member preallocate its zeroes at different log entries than its peers.
+    /// Makes this member preallocate log space at different log entries than its peers, so that they do not all wait for zeroing at once.
     pub(crate) fn staggered(mut self, member: crate::types::MemberId) -> LogWriter {
         self.preallocation.stagger(member);
         self
     }
 
-    /// Stops preallocating zeroes, which save no time when a journal is used. Also removes the zeroes written at startup, because several
-    /// unsynced records over zeroes could leave a hole. If the removal fails, the next write fails too.
+    /// Stops preallocating zeroes, which save no time when a journal is used. Also removes the zeroes written at startup, because a power
+    /// failure could leave a hole in the log if several unsynced records had been written over them. If the removal fails, the next write
+    /// fails too.
     pub fn without_zeroes(&mut self) {
         if let Err(error) = self.preallocation.release(&*self.file, self.end) {
             self.fail(self.name, &error);

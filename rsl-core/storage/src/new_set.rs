@@ -20,7 +20,7 @@ use crate::wire::{EncodeError, Header, Link, Vote, VoteContent};
 /// The number of bytes that are copied at a time.
 const PIECE: usize = 1024 * 1024;
 
-/// A member directory that is left of an old set, and from which a replica could start.
+/// A surviving member directory of an old set, from which a replica could start.
 #[derive(Debug)]
 pub struct Survivor {
     path: PathBuf,
@@ -41,7 +41,8 @@ impl Survivor {
             return Err(io::Error::other("the newest records are only in the journal"));
         }
         let member = owner(&**disk, path);
-        // The files do not record whether the log was preallocated with zeroes, so try both.
+        // The files do not record whether the log was preallocated with zeroes, so try to read it first as an ordinary log and then as a
+        // preallocated one.
         let history = History::read(disk, path, member, usable)
             .or_else(|error| History::read_over_zeroes(disk, path, member, usable).map_err(|_| error))?;
         Ok(Survivor { path: path.to_owned(), history })
@@ -59,11 +60,11 @@ impl Survivor {
         &self.history.start
     }
 
-    /// Selects the survivor that holds every chosen vote found in any of `survivors`.
+    /// Selects the surviving member directory that holds every chosen vote found in any of `survivors`.
     ///
-    /// Executed decrees are always chosen. So a survivor is a candidate if it has executed the most decrees, or if its votes continue from
-    /// that most advanced state. All candidates are in the same configuration, so their ballots can be compared. The candidate with the
-    /// newest vote wins, as in an election [V7-16].
+    /// Executed decrees are always chosen. So a directory qualifies if it has the highest executed decree, or if its votes continue from
+    /// the state at that decree. All qualifying directories are in the same configuration, so their ballots can be compared. The one with
+    /// the newest vote wins, as in an election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
         let chosen = survivors.iter().map(|one| one.start().executed).max()?;
@@ -95,12 +96,12 @@ impl Survivor {
         self.history.unreached().or(unusable.map(|error| error.to_string()))
     }
 
-    /// Makes the directory `to` for a member of a new set, and checks it as a starting replica would. The result is the same for all
-    /// members. Every vote of the survivor counts as chosen, and one more decree changes the members. Files of versions 1 and 2 name no
-    /// members: for these versions, the caller supplies the members at startup.
+    /// Creates the directory `to` for a member of a new set, and verifies it as a starting replica would. The result is the same for all
+    /// members. Every vote in this surviving directory is treated as committed, and one extra decree changes the members. Files of versions
+    /// 1 and 2 hold no member list, so for them the list must be supplied at startup.
     ///
     /// # Errors
-    /// When the disk fails, the result is wrong, or (as `InvalidInput`) there is a [`problem`](Self::problem).
+    /// When the disk fails, the verification fails, or (as `InvalidInput`) [`problem`](Self::problem) finds a problem.
     pub fn make_member(&self, disk: &Arc<dyn Disk>, to: &Path, members: &[Node]) -> io::Result<()> {
         if let Some(problem) = self.problem(members) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
@@ -143,7 +144,8 @@ impl Survivor {
             }
             to.sync()?;
         }
-        // Mark the checkpoint as a copy, so that every member reads the directory in the same way, whatever its id [V7-21].
+        // Mark the checkpoint as copied from another member. Every member then replays the directory in the same way, whether or not the
+        // checkpoint's header has that member's id [V7-21].
         if let Some(checkpoint) = start.checkpoint {
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
@@ -195,7 +197,8 @@ impl Survivor {
         Ok(records)
     }
 
-    /// Reads a new directory as a starting replica would. `changed_at` is the decree of the appended change.
+    /// Verifies a new directory by reading it as a starting replica would. `changed_at` is the decree of the appended membership change, if
+    /// any.
     fn check(
         &self,
         disk: &Arc<dyn Disk>,
@@ -211,8 +214,8 @@ impl Survivor {
     }
 }
 
-/// Fails unless a set has these members. Only the packet port is compared, because the other stored ports depend on the version of the
-/// file.
+/// Fails unless `found` has exactly the members in `meant`. Compares each member's id, IP address and packet port. The other stored ports
+/// are ignored, because they depend on the version of the file.
 pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<()> {
     let named =
         |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };

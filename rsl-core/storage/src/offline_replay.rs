@@ -22,15 +22,15 @@ pub struct Replayed {
     /// The last executed decree. It is lower than the requested one if the logs do not prove more decrees to be
     /// chosen.
     pub executed: Decree,
-    /// The configuration of the state.
+    /// The configuration that is in effect for the replayed state.
     pub configuration: Configuration,
-    /// The version of the state.
+    /// The protocol version of the replayed state.
     pub version: ProtocolVersion,
     /// The vote in the logs for the next decree.
     pub next_vote: Vote,
     /// The highest ballot promised or accepted in the files read.
     pub promised: Ballot,
-    /// Notes for the operator.
+    /// Messages about the replay, for the operator.
     pub notes: Vec<Note>,
 }
 

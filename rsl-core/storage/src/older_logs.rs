@@ -1,5 +1,5 @@
-//! Serves the logs that are older than the logs replayed at a restart. Learners may read them as far back as they verifiably form one
-//! history [XFER-54].
+//! Serves the logs that are older than the logs replayed at a restart. Members that are catching up may fetch them, as far back as each log
+//! is verified to lead into the next [XFER-54].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Directory {
-    /// Adds the older logs to `index`, and makes the index serve every log until that log is deleted.
+    /// Extends `index` backwards with the logs that precede its oldest log. The index then serves every log to other members until that log
+    /// is deleted.
     ///
     /// The older logs are optional, so the backward search stops without an error at a gap or at damage. It also stops at a copied
     /// checkpoint, because the votes before that checkpoint may never have been chosen.
@@ -92,7 +93,7 @@ fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
     } else if vote.decree().follows(last.decree()) {
         vote.may_follow(last)
     } else {
-        // `vote` replaces earlier votes [V7-21].
+        // `vote` does not have the next decree, so it is valid only as a replacement for earlier votes [V7-21].
         vote.decree() <= last.decree() && (!last.is_linked() || vote.decree() >= last.chosen_before())
     }
 }

@@ -15,7 +15,7 @@ use crate::format::{LOCK_FILE, OWNER_FILE, ReadAt, read_exact_at};
 use crate::limits;
 use crate::wire::Checksum;
 
-/// The number of bytes that are written again at a time. It is a multiple of every page cache unit.
+/// The chunk size for rewriting a file, in bytes. It is a multiple of every unit size that the page cache uses.
 const PIECE: u64 = 2 * 1024 * 1024;
 
 /// The pause between two attempts to take the lock.
@@ -122,7 +122,8 @@ impl DiskFile for OsFile {
         let metadata = self.file.metadata()?;
         let size = metadata.len();
         let first = from / PIECE * PIECE;
-        // Only clean pages can leave the page cache. An error here concerns bytes that are written again below.
+        // Sync first, because only clean pages can be evicted from the page cache. Ignore errors, because the affected bytes are rewritten
+        // below.
         let _ = self.file.sync_data();
         let mut piece = Vec::new();
         let (mut written, mut offset) = (Checksum::new(), first);
@@ -139,8 +140,8 @@ impl DiskFile for OsFile {
         }
         self.file.set_len(size)?;
         if let Ok(modified) = metadata.modified() {
-            // The modification time tells the age of the last record [XFER-32]. Only the owner of the file may set it, and a failure to set
-            // it is ignored.
+            // Restore the modification time, because it gives the age of the last log record [XFER-32]. Ignore a failure, because only the
+            // file's owner may set this time.
             let _ = self.file.set_modified(modified);
         }
         self.file.sync_all()?;
@@ -181,10 +182,10 @@ pub(super) fn examine<T>(
     if error.kind() == io::ErrorKind::NotFound {
         match unfollowed() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // The entry was removed and created again between the two system calls.
+            // The directory entry was removed and created again between the two system calls.
             Ok((false, created)) => return Ok(Some(created)),
-            // Editors lock a file with a dangling link whose name begins with a dot. No file of the replica has such
-            // a name.
+            // Ignore a dangling symlink whose name begins with a dot. Text editors create such links as lock files, and no file of the
+            // replica has such a name.
             Ok(_) if name.starts_with('.') => return Ok(None),
             _ => {}
         }
@@ -195,12 +196,12 @@ pub(super) fn examine<T>(
     ))
 }
 
-/// Holds the lock file; the operating system releases it when the process ends.
+/// Holds the lock on a directory's lock file. The operating system releases the lock when the process ends.
 #[derive(Debug)]
 struct OsLock {
     _not_inherited: NotInherited,
     file: File,
-    /// The path of the directory, and the device and inode that it referred to when it was locked.
+    /// The path of the locked directory. `directory_id` holds the device and inode that this path referred to when the lock was taken.
     directory: PathBuf,
     directory_id: Option<(u64, u64)>,
 }
@@ -279,11 +280,12 @@ impl Disk for OsDisk {
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         match fs::create_dir(directory) {
-            // Some systems return another error than "already exists", for instance for the root of a volume or in a
-            // parent without write permission.
+            // Check whether the directory exists anyway. Some systems report an existing directory with an error other than "already
+            // exists", for instance at the root of a volume or in a parent without write permission.
             Err(error) => match fs::metadata(directory) {
                 Ok(found) if found.is_dir() => Ok(()),
-                // A path that cannot be examined may exist [HARD-64].
+                // The path could not be examined, so the directory may exist. Report that error instead of the failure to create the
+                // directory [HARD-64].
                 Err(unknown) if unknown.kind() != io::ErrorKind::NotFound => Err(unknown),
                 _ => Err(error),
             },
@@ -312,7 +314,8 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
-    /// Takes over an open file, but rejects a directory. Unix can open a directory for reading, and reports a size for it.
+    /// Wraps an open file as a `DiskFile`, or fails if it is a directory. The check is needed because Unix can open a directory for
+    /// reading, and even reports a size for it.
     pub(super) fn adopt_unless_directory(file: File, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
@@ -324,13 +327,13 @@ impl OsDisk {
 /// Helpers for other `Disk` implementations that open their files themselves.
 #[doc(hidden)]
 impl OsDisk {
-    /// Takes over an open file.
+    /// Wraps an open file as a `DiskFile`.
     #[must_use]
     pub fn adopt(file: File) -> Arc<dyn DiskFile> {
         Arc::new(OsFile { file, resized: AtomicBool::new(false), needs_cache: AtomicBool::new(false) })
     }
 
-    /// Options that refuse a symbolic link at the end of a path.
+    /// Returns `OpenOptions` that fail if the last component of the path is a symbolic link.
     #[cfg(unix)]
     #[must_use]
     pub fn without_links() -> OpenOptions {
@@ -357,7 +360,7 @@ impl OsDisk {
         open: impl Fn(&Path) -> io::Result<File>,
     ) -> Result<Box<dyn DirLock>, LockError> {
         let file = limits::open_reserved(|| open(&directory.join(LOCK_FILE)))?;
-        // The owner is named in a separate file, because Windows does not allow reading a locked file.
+        // The lock's holder is recorded in a separate file, because Windows does not allow reading a locked file.
         let owner = directory.join(OWNER_FILE);
         let deadline = Instant::now() + sys::LOCK_TIMEOUT;
         let mut tried = file.try_lock();

@@ -1,4 +1,4 @@
-//! The notes that a restarting replica reports to the operator, and the reasons why a restart fails.
+//! The messages that a restarting replica reports to the operator, and the reasons why a restart fails.
 
 use std::fmt;
 use std::io;
@@ -13,7 +13,7 @@ use crate::wire::EncodeError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Note {
-    /// A file whose name resembles a log or checkpoint is ignored [HARD-57].
+    /// A file was ignored, because its name only resembles that of a log or checkpoint [HARD-57].
     ForeignName(String),
     /// A checkpoint could not be used.
     CheckpointSkipped {
@@ -34,13 +34,13 @@ pub enum Note {
         /// The unverified decree and ballot of the record. `None` if its first page is missing.
         position: Option<Position>,
     },
-    /// A complete last record with a wrong checksum was dropped: it may have been acknowledged [HARD-34].
+    /// The last log record was dropped because its checksum is wrong. The record was complete, so it may have been acknowledged [HARD-34].
     DamagedTail {
         /// The log file.
         path: PathBuf,
         /// The offset of the record.
         offset: u64,
-        /// The unverified decree and ballot of the record.
+        /// The decree and ballot in the record's header. No checksum confirms them.
         position: Position,
     },
     /// An incomplete page followed the last record [HARD-33].
@@ -50,8 +50,8 @@ pub enum Note {
         /// The offset of the page.
         offset: u64,
     },
-    /// Decrees are missing because a newer checkpoint could not be used. The logs after the gap were set aside
-    /// [HARD-374].
+    /// The logs have a gap, and the checkpoint that covers the missing decrees could not be used. The logs after the gap were set
+    /// aside [HARD-374].
     HistoryEnds {
         /// The last usable vote.
         last: Position,
@@ -61,7 +61,7 @@ pub enum Note {
     /// The replica has run before, but its logs are missing or end before its own checkpoint. So the votes that it accepted last are
     /// unknown [HARD-395].
     LogsMissing {
-        /// The newest checkpoint; 0 = none.
+        /// The decree of the newest checkpoint, or 0 if there is none.
         checkpoint: Decree,
     },
     /// The logs end before the decree recorded in the progress file, or the newest log is missing [HARD-398].
@@ -78,19 +78,18 @@ pub enum Note {
         /// What is wrong.
         reason: String,
     },
-    /// Complete records follow a record whose length extends beyond the end of the file, so that length is damaged.
-    /// All of them are dropped. The replica must learn the votes among them again before it votes [HARD-34]
-    /// [HARD-374].
+    /// A log record's length field is damaged: it points past the end of the file, yet complete records follow. That record and all later
+    /// ones are dropped. The replica must fetch the dropped entries again before it votes [HARD-34] [HARD-374].
     RecordsBeyondTorn {
         /// The log file.
         path: PathBuf,
         /// The offset of the damaged record.
         offset: u64,
-        /// The last of the complete records.
+        /// The position of the last complete record after the damage.
         last: Position,
     },
-    /// A log is damaged, and other members can replace the rest of it: the replica fetches the missing records before it votes. The damaged
-    /// files are set aside. Only [`restore_or_repair`](super::restore_or_repair) does this.
+    /// A log is damaged, and other members can supply the records from the damage onwards. The replica fetches the missing records before
+    /// it votes. The damaged files are set aside. Only [`restore_or_repair`](super::restore_or_repair) does this.
     LogDamaged {
         /// The log file.
         path: PathBuf,
@@ -230,7 +229,7 @@ pub enum RestoreReason {
     /// The file names show that logs are missing [STOR-61].
     #[error("the logs from decree {0} on are missing")]
     MissingLog(Decree),
-    /// All checkpoints are damaged, and no log contains what they cover [HARD-69].
+    /// All checkpoints are damaged, and the logs do not hold the decrees that those checkpoints covered [HARD-69].
     #[error(
         "{error}, and nothing in this directory can take its place: {without}. An empty start would forget what this replica \
          has accepted. Copy the newest .codex file of another member to {0}, check it with `rsl verify {0}`, \
@@ -238,7 +237,7 @@ pub enum RestoreReason {
         directory.display()
     )]
     Irreplaceable {
-        /// The damage of the newest checkpoint.
+        /// A description of the damage in the newest checkpoint.
         error: String,
         /// Why the replica cannot start without the damaged checkpoint.
         without: String,
@@ -251,7 +250,8 @@ pub enum RestoreReason {
          was changed: start a build of the service that can load it (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
     )]
     Refused {
-        /// A colon followed by the application's error text, or an empty string.
+        /// The text to insert into the error message: a colon and the application's reason, or an empty string if the application gave
+        /// none.
         why: String,
         /// Whether the checkpoint covers entries that the logs lack, which shows that it was copied from another member.
         is_copy: bool,
@@ -271,13 +271,13 @@ pub enum RestoreReason {
     /// The last record is complete but damaged, and the settings forbid dropping it [HARD-34].
     #[error("the last record ({0}) is damaged; it may have been acknowledged")]
     DamagedTail(Position),
-    /// A record with the empty ballot [STOR-15] [HARD-375].
+    /// A log record has the empty ballot, which is not valid in a log [STOR-15] [HARD-375].
     #[error("a record with the empty ballot")]
     EmptyBallot,
     /// Decrees are missing [STOR-17] [HARD-375].
     #[error("vote {found} where decree {expected} was expected")]
     Gap {
-        /// The expected decree. The previous one may also be repeated.
+        /// The decree that was expected next. A repeated vote for the decree before it would also have been valid.
         expected: Decree,
         /// The vote in the log.
         found: Position,
@@ -293,10 +293,10 @@ pub enum RestoreReason {
     /// A ReconfigurationDecision does not follow the vote that it decides [STOR-18] [HARD-375].
     #[error("the decision {0} does not follow the reconfiguration vote it decides")]
     DecisionWithoutVote(Position),
-    /// The application accepted a damaged checkpoint, and then refused to begin without one [HARD-573].
+    /// The application loaded a checkpoint that turned out to be damaged, and then refused to load the initial state instead [HARD-573].
     #[error("the application loaded a damaged checkpoint, and then refused to start without one")]
     LoadRefused,
-    /// The replica has a history, but neither the files nor the caller name its members [STOR-64].
+    /// The replica has run before, but neither its files nor the caller supply a member list [STOR-64].
     #[error("neither the files nor the caller name the members")]
     NoMembers,
     /// A value cannot be encoded in the configured version.

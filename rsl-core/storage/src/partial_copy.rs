@@ -44,7 +44,7 @@ pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
 /// to continue. The preamble is sent in place of the bytes that the receiver already has.
 ///
 /// # Errors
-/// When the file has no blocks, is too short, or cannot be read.
+/// When the checkpoint is not divided into blocks, is too short, or cannot be read.
 pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u64)> {
     let (header, _) = read_header(file, file.size()?).map_err(io::Error::other)?;
     let (start, block) = (header.encoded_len(), u64::from(header.block_size));
@@ -75,7 +75,7 @@ impl Directory {
         entries.iter().filter_map(|entry| source_in(&entry.name)).collect()
     }
 
-    /// The interrupted copy, if one exists and can be read.
+    /// Returns the partly copied checkpoint, if one exists and can be read.
     #[must_use]
     pub fn partial_copy(&self) -> Option<PartialCopy> {
         let source = *self.partial_sources().first()?;
@@ -98,8 +98,8 @@ impl Directory {
             .for_each(|source| drop(self.disk.remove(&self.partial_path(source))));
     }
 
-    /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. The stream may continue
-    /// the [partial copy](Self::partial_copy). Only one such call may run at a time.
+    /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. `stream` may begin at
+    /// the end of an earlier [partial copy](Self::partial_copy). Only one such call may run at a time.
     ///
     /// # Errors
     /// Like [`copy_checkpoint`](super::copy_checkpoint).
@@ -116,8 +116,8 @@ impl Directory {
             let (header, expected) = begin_copy(stream, request)?;
             self.drop_partial_copy();
             let path = self.partial_path(source);
-            // Only a checkpoint with blocks can be compared with its source, and so be resumed. If `Temp` is missing, `Scratch::new`
-            // creates it.
+            // A copy can be resumed only if the checkpoint is divided into blocks, which are needed to compare it with the source. If the
+            // `Temp` directory is missing, `Scratch::new` creates it.
             let kept =
                 (header.block_size > 0).then(|| self.disk.open(&path, OpenMode::Create).ok()).flatten();
             let scratch =

@@ -8,10 +8,10 @@ use crate::wire::EncodeError;
 /// A write of at least this many bytes is faster if it bypasses the page cache.
 pub(crate) const UNCACHED: usize = 128 * 1024;
 
-/// Encoded records in their order.
+/// A sequence of encoded log records, held in one or more buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    /// The long votes, each with the offset in `rest` before which it belongs.
+    /// The long votes, each with the offset in `rest` at which it must be inserted.
     long: Vec<(usize, Bytes)>,
     long_len: usize,
     /// All records that are not in `long`, and all padding.

@@ -1,4 +1,4 @@
-//! Where the directory of a running replica is, and which of its files are still there [HARD-399].
+//! Detects whether a running replica's directory has been moved or deleted, or has lost files [HARD-399].
 
 use std::io;
 use std::sync::PoisonError;
@@ -7,22 +7,22 @@ use super::directory::{Directory, Listing};
 use super::disk::{LockError, LockPlace, OpenMode};
 use crate::format::{JOURNAL_FILE, LOCK_FILE};
 
-/// What has become of a directory since its replica has started.
+/// Whether a member directory has been moved or deleted since its replica started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whereabouts {
     /// The directory is still at its path.
     AtItsPath,
     /// The directory was renamed, or its volume was detached. The replica can still use it.
     Moved,
-    /// The directory was deleted, or has moved on a disk that cannot [hold](super::Disk::hold) it.
+    /// The directory was deleted, or it was moved and the disk cannot keep access to a moved directory (see [`hold`](super::Disk::hold)).
     Gone,
 }
 
 impl Directory {
-    /// Finds out where the directory is, and locks it again if its lock file was deleted. It never creates the directory.
+    /// Checks whether the directory is still at its path, and locks it again if its lock file was deleted. Never creates the directory.
     ///
     /// # Errors
-    /// When the path leads to the files of another directory, as after a mount, or another process has the lock.
+    /// When another process holds the lock, or when the path now leads to another directory's files, for example after a mount.
     pub fn place(&self) -> io::Result<Whereabouts> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         let by_path = self.by_path.as_ref().unwrap_or(&self.disk);
@@ -48,7 +48,7 @@ impl Directory {
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
-            // This process must still hold the lock itself, because no other process can find the moved directory. On some disks, a lock
+            // The lock's holder can only be this process, because no other process can find the moved directory. On some disks, a lock
             // stays held after its lock file is deleted.
             Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
@@ -64,7 +64,8 @@ impl Directory {
         if self.place()? == Whereabouts::Gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
     }
 
-    /// Whether the file of this name was deleted, or cut below `length`. Errors other than `NotFound` do not count as a loss.
+    /// Returns true if the file `name` was deleted, or truncated to fewer than `length` bytes. Errors other than `NotFound` do not count as
+    /// a loss.
     #[must_use]
     pub fn has_lost(&self, name: &str, length: u64) -> bool {
         match self.disk.open(&self.path().join(name), OpenMode::Read) {
@@ -73,7 +74,7 @@ impl Directory {
         }
     }
 
-    /// Writes `journal.dat` and the legacy guard file again, if they were deleted.
+    /// Recreates two marker files if they were deleted: `journal.dat`, and the guard file that keeps a legacy replica from starting here.
     ///
     /// # Errors
     /// When the disk fails.

@@ -21,9 +21,9 @@ use crate::wire::Vote;
 pub struct Plan {
     /// The state after the start, or the error that prevents it.
     pub outcome: Result<PlannedStart, RestoreError>,
-    /// The notes that the restart would report.
+    /// The messages that the restart would report to the operator.
     pub notes: Vec<Note>,
-    /// The highest defunct configuration number.
+    /// The number of the newest configuration that is known to have been replaced by a later one.
     pub defunct: u32,
 }
 
@@ -38,15 +38,16 @@ pub struct PlannedStart {
     pub promised: Ballot,
     /// The last executed decree.
     pub executed: Decree,
-    /// The configuration of the state.
+    /// The configuration that is in effect after the last executed decree.
     pub state_configuration: Configuration,
     /// The configuration that votes on the next decrees.
     pub voting_configuration: Configuration,
-    /// The replica must first learn all decrees up to this position again [HARD-374].
+    /// If set, the replica has lost log entries, and must fetch all decrees up to this position again before it votes [HARD-374].
     pub relearn: Option<Position>,
     /// The logs that the restart reads, with their lengths after truncation.
     pub logs: Vec<LogFileInfo>,
-    /// The restart creates a log of this decree, because the checkpoint is ahead of all logs or there is no log.
+    /// The decree that names the log file that the restart would create, if any. A new log is needed if there is none, or if the checkpoint
+    /// is ahead of all logs.
     pub new_log: Option<Decree>,
 }
 
@@ -71,8 +72,8 @@ impl RestoreTarget for SimulatedApplication<'_> {
     }
 }
 
-/// Simulates a restart without writing. `usable` decides whether the application can load a state. If nothing better
-/// is available, read the state to its end: `|state| state.verify_rest().is_ok()`.
+/// Simulates a restart without writing. `usable` decides whether the application can load a state. A caller that cannot ask the application
+/// can verify the checkpoint's checksums instead: `|state| state.verify_rest().is_ok()`.
 ///
 /// # Errors
 /// Never: if the directory cannot be read, the returned plan says so.
@@ -92,7 +93,7 @@ pub fn plan(
     .0)
 }
 
-/// Like [`plan`], with any application. Also returns the votes between the executed state and the newest vote.
+/// Like [`plan`], but replays into the application `target`. Also returns the votes between the last executed decree and the newest vote.
 pub(super) fn plan_for(
     disk: &Arc<dyn Disk>,
     directory: &Path,

@@ -6,22 +6,23 @@ use std::io;
 use super::disk::DiskFile;
 use crate::types::MemberId;
 
-/// The minimum and maximum number of bytes to reserve at a time. The amount grows with the file, so that a thousand idle sets do not
-/// reserve gigabytes.
+/// This constant and the next are the minimum and maximum disk space, in bytes, to reserve for a log at a time. The amount grows with the
+/// file, so that a thousand idle sets do not reserve gigabytes.
 const FIRST_BLOCKS: u64 = 64 * 1024;
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
-/// The minimum number of zero bytes to preallocate once a log holds a linked vote. The amount grows with the file, so that idle sets use
-/// little disk space.
+/// The minimum number of zero bytes to preallocate once a log holds a linked vote (one that identifies its predecessor). The amount grows
+/// with the file, so that idle sets use little disk space.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
 /// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of the writes then wait for
-/// zeroing. The factor does not apply to long records, which would fill the space quickly and only wait longer each time.
+/// zeroing. The factor does not apply to long records. They would fill even the larger space quickly, and each wait for zeroing would be
+/// longer.
 pub(super) const GROWTH: u64 = 4;
 
-/// The number of flushes for which zeroing is suspended after a backlog of records. The pause should not be short, because removing and
-/// rewriting the zeroes costs as much as several syncs. It should not be long either: every disk stall causes a backlog, so a busy log
-/// would stay slow.
+/// The number of flushes for which the log stops preallocating zeroes after several records have queued up for writing. The pause should
+/// not be short, because removing and rewriting the zeroes costs as much as several syncs. It should not be long either: records queue up
+/// at every disk stall, so a busy log would rarely get the faster syncs that zeroes allow.
 const PAUSE: u32 = 16;
 
 /// Tracks the space that is preallocated at the end of a log file.
@@ -34,22 +35,24 @@ const PAUSE: u32 = 16;
 /// read that file anyway.
 #[derive(Debug)]
 pub struct Preallocation {
-    /// The end of the reserved blocks.
+    /// The file offset up to which disk blocks are reserved.
     until: u64,
-    /// The end of the zeroes.
+    /// The file offset at which the preallocated zeroes end.
     zeroed_until: u64,
-    /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later records may lie over zeroes.
+    /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later records may have been written over
+    /// preallocated zeroes.
     is_linked: bool,
     /// The number of flushes left until zeroes are preallocated again.
     pause: u32,
-    /// The number of bytes to zero at a time; 0 means that blocks are reserved instead.
+    /// The number of zero bytes to preallocate at a time. With 0, disk blocks are only reserved, until the file holds a linked vote.
     zeroes: usize,
-    /// In a long log, the number of zeroes written at a time is reduced by the fraction `stagger / 32`.
+    /// A value derived from the member id, so that the members preallocate at different times. In a long log, the number of zeroes written
+    /// at a time is reduced by the fraction `stagger / 32`.
     stagger: u64,
 }
 
 impl Preallocation {
-    /// The number of bytes that a replica zeroes at a time in a short log.
+    /// The number of zero bytes that a replica preallocates at a time while the log file is still short.
     pub const ZEROES: usize = 128 * 1024;
 
     /// Creates the preallocation state of a file that ends at `end`.
@@ -58,13 +61,13 @@ impl Preallocation {
         Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
     }
 
-    /// Derives the size of the preallocation step from the member id. The members then write their zeroes at different entries, and while
-    /// one member does so, the others form the majority.
+    /// Derives the size of the preallocation step from the member id. The members then preallocate zeroes at different log entries. While
+    /// one member is busy zeroing, the others can still form a majority.
     pub(super) fn stagger(&mut self, member: MemberId) {
         self.stagger = member.as_bytes().iter().map(|byte| u64::from(*byte)).sum::<u64>() % 8;
     }
 
-    /// Starts a new file.
+    /// Resets the preallocation state for a new log file.
     pub(super) const fn start_file(&mut self) {
         (self.until, self.zeroed_until, self.is_linked) = (0, 0, false);
     }
@@ -127,7 +130,7 @@ impl Preallocation {
         } else {
             match write_zeroes(file, end, ahead) {
                 Ok(()) => end + ahead,
-                // The disk may still have enough space for the record.
+                // The zeroes do not fit on the disk, but the record alone may fit. Continue without the zeroes.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     file.set_len(start)?;
                     end
@@ -147,7 +150,7 @@ impl Preallocation {
         self.reserve(file, start, end)
     }
 
-    /// Releases the space after `end`. If it consists of zeroes, the truncation is synced.
+    /// Releases the preallocated space after `end`. If that space was filled with zeroes, the truncation is synced.
     ///
     /// # Errors
     /// When the device fails.
@@ -158,7 +161,7 @@ impl Preallocation {
         }
         file.set_len(end)?;
         (self.until, self.zeroed_until) = (end, end);
-        // Reserved blocks do not change the file size, so no sync is needed.
+        // Sync only if zeroes were cut off. Releasing blocks that were only reserved does not change the file size, and needs no sync.
         if has_zeroes { file.sync() } else { Ok(()) }
     }
 }

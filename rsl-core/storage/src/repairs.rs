@@ -1,5 +1,5 @@
-//! Two small files of a directory: the repairs that an operator has ordered, and the record of how far the application has executed the
-//! log.
+//! Access to two small files in a member directory. `repairs.dat` lists the repairs that an operator has ordered. `execution.txt` records
+//! how far the application has executed the log.
 
 use std::io;
 use std::path::Path;
@@ -8,11 +8,11 @@ use super::directory::Directory;
 use super::disk::{Disk, read_file};
 use crate::format::{EXECUTION_FILE, ExecutionNote, REPAIRS_FILE, Repairs};
 
-/// An upper bound for the size of the repairs file and of the execution file.
+/// The maximum size of `repairs.dat` and of `execution.txt`, in bytes.
 const LONGEST: usize = 1 << 20;
 
 impl Directory {
-    /// Atomically replaces the file with the repairs that operators have ordered.
+    /// Atomically replaces `repairs.dat`, which lists the repairs that operators have ordered.
     ///
     /// # Errors
     /// When the disk fails.
@@ -32,7 +32,7 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Reads the repairs that operators have ordered for a directory.
+/// Reads the file that lists the repairs that operators have ordered for this member directory, such as skipping a command.
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) the file is damaged.
@@ -42,7 +42,7 @@ pub fn read_repairs(disk: &dyn Disk, directory: &Path) -> io::Result<Repairs> {
     Repairs::decode(&bytes.into()).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
-/// Reads the record of how far the application has executed the log of a directory.
+/// Reads the file in `directory` that says how far the application has executed the log.
 ///
 /// # Errors
 /// When the disk fails.

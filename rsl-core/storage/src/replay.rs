@@ -66,22 +66,22 @@ pub(super) struct Replay<'a> {
     settings: &'a RestoreSettings,
     /// The replay loads and executes nothing after this decree.
     limit: Decree,
-    /// The version of the checkpoint or vote that produced the state.
+    /// The protocol version of the checkpoint or vote that produced the state.
     pub(super) state_version: ProtocolVersion,
-    /// The last accepted vote, or an empty vote with the empty ballot.
+    /// The last accepted vote. If there is none, this is a placeholder with no requests and the empty ballot.
     pub(super) accepted: Vote,
     /// The votes between the last executed decree and the accepted vote, if the accepted vote is linked.
     pub(super) unpassed: VecDeque<Vote>,
     pub(super) promised: Ballot,
-    /// Invariant: `executed <= accepted.decree()` once a vote is accepted.
+    /// The last executed decree. Once a vote is accepted, `executed <= accepted.decree()` holds.
     pub(super) executed: Decree,
     pub(super) state_configuration: Configuration,
     pub(super) voting_configuration: Configuration,
     pub(super) checkpoint: Option<Loaded>,
-    /// The checkpoint is ahead of every log: its next vote is the accepted one.
+    /// Whether the checkpoint is ahead of every log. If so, the next vote stored in its header becomes the accepted vote.
     pub(super) ahead: bool,
     pub(super) logs: Vec<ScannedLog>,
-    /// Whether complete records follow a torn one in the newest log. They are removed together with it.
+    /// Whether complete records follow a torn record in the newest log. If so, they are removed along with the torn record.
     pub(super) records_after_torn: bool,
     /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an unusable checkpoint covers.
     pub(super) logs_after_gap: Vec<Decree>,
@@ -99,11 +99,13 @@ pub(super) struct Replay<'a> {
     pub(super) promise_only_in_old_logs: bool,
     /// The checkpoints that the replay saved.
     pub(super) saved: Vec<CheckpointInfo>,
-    /// The unusable checkpoints, newest first, each with the promise in its header if that is plausible.
+    /// The decrees of the unusable checkpoints, newest first. Each is paired with the promised ballot from the checkpoint's header, if that
+    /// ballot is plausible.
     unusable: Vec<(Decree, Ballot)>,
-    /// The intact checkpoints that the application refused, each with its error text. No file is changed because of them.
+    /// The intact checkpoints that the application refused to load, each with the application's error text. Such a refusal never causes a
+    /// file to be changed.
     pub(super) refused: Vec<(Decree, String)>,
-    /// The newest unusable checkpoint, and the reason.
+    /// The decree of the newest unusable checkpoint, and the reason why it is unusable.
     damaged: Option<(Decree, String)>,
     /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
     ignores_checkpoints: bool,
@@ -115,8 +117,8 @@ pub(super) struct Replay<'a> {
     pub(super) progress: Progress,
     /// The decree of the last vote record.
     pub(super) last_vote: Option<Decree>,
-    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because a linked vote may have a
-    /// lower decree than the record before it.
+    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because a linked vote (protocol
+    /// version 7) may have a lower decree than the record before it.
     highest_vote: Decree,
     /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be replaced.
     last_chosen: Decree,
@@ -205,22 +207,23 @@ impl<'a> Replay<'a> {
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
-        // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied, its ballot is in no log [PROTO-14].
-        // This must happen after the logs are read, because each replayed Decision record increments the promised ballot.
+        // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied from another member, its ballot is in
+        // no log [PROTO-14]. This must happen after the logs are read, because each replayed Decision record increments the promised
+        // ballot.
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
         if let Some(directory) = save_to.filter(|_| self.ahead && self.has_replaced) {
-            // Mark the checkpoint as a copy, because the log before it will be set aside. Otherwise, after a crash, the replica would
-            // mistake the missing log for lost data.
+            // Mark the checkpoint as if it had been copied from another member, because the log before it will be set aside. Otherwise,
+            // after a crash, the replica would mistake the missing log for lost data.
             self.mark(directory, self.executed)?;
         }
         self.leave_log_of_unusable_checkpoint()?;
         self.require_members()?;
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
-        // Keep `relearn` only if the accepted vote has not reached it. Like the engine, compare the decree first, then the ballot. A linked
-        // vote must reach both the decree and the ballot.
+        // `relearn` is the position up to which the replica must fetch lost votes again. Clear it if the accepted vote has reached that
+        // position. Like the engine, compare the decree first, then the ballot. A linked vote must reach both the decree and the ballot.
         self.relearn = self.relearn.filter(|wanted| {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
@@ -279,8 +282,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Makes the same save calls to the application as the legacy library does, but discards the output. A new checkpoint must not replace
-    /// or push out a checkpoint that the application has refused.
+    /// Asks the application to save its state, as the legacy library does, but discards the output. A real checkpoint could overwrite one
+    /// that the application has refused to load, or cause its deletion.
     fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
         let (decree, size) = (self.executed, self.listing.size(FileName::Checkpoint(self.executed)));
         match target.save(&mut std::io::sink()) {
@@ -318,7 +321,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// If the checkpoint is ahead of all logs, makes the next vote in its header the accepted vote.
+    /// If the checkpoint is ahead of all logs, sets `accepted` to the `next_vote` in the checkpoint's header.
     fn take_next_vote(&mut self) -> Result<(), RestoreError> {
         if let Some(loaded) = &self.checkpoint
             && loaded.next_vote.decree() > self.accepted.decree()
@@ -330,8 +333,8 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
-            // Set aside empty logs whose name is above the vote's decree. Otherwise such a log would later be mistaken for the log that
-            // follows a newer checkpoint.
+            // Set aside empty logs that are named after a higher decree than the vote's. Otherwise such a log would later be mistaken for
+            // the log that follows a newer checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
             self.repeating.extend(emptied.map(|log| log.indexed.name));
@@ -383,7 +386,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// An empty vote with the empty ballot: the accepted vote of a replica that has not accepted any.
+/// Builds a vote with no requests and the empty ballot. A replica that has not accepted any vote uses this placeholder as its accepted
+/// vote.
 fn empty_vote(
     version: ProtocolVersion,
     member: MemberId,

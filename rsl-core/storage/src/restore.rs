@@ -21,15 +21,15 @@ use crate::wire::{Header, Prepare, PrimaryCookie, Vote};
 /// The settings of a restart.
 #[derive(Clone, Debug)]
 pub struct RestoreSettings {
-    /// This replica.
+    /// The member id of this replica.
     pub member: MemberId,
-    /// The protocol version in the configuration [STOR-65].
+    /// The configured protocol version [STOR-65].
     pub version: ProtocolVersion,
     /// The member list to use if the replica's files contain none [STOR-64].
     pub initial_members: Option<Arc<MemberSet>>,
-    /// The files to keep when the replay saves a checkpoint.
+    /// Which old checkpoints and logs to keep after the replay has saved a checkpoint.
     pub retention: Retention,
-    /// Whether the start fails at a complete last record with a wrong checksum, instead of dropping it. The record
+    /// If true, startup fails when the last log record is complete but has a wrong checksum. If false, the record is dropped, although it
     /// may have been acknowledged [HARD-34].
     pub refuse_damaged_tail: bool,
     /// The number of zero bytes to preallocate in the log at a time; see [`Preallocation`](super::Preallocation). The existing log must
@@ -43,7 +43,7 @@ pub struct RestoreSettings {
 pub enum SaveAnswer {
     /// The whole state is written.
     Saved,
-    /// The application declined. Automatic saving stays off [XFER-38].
+    /// The application declined to save its state. Automatic checkpoints stay off [XFER-38].
     Refused,
     /// Writing failed.
     Failed,
@@ -51,12 +51,11 @@ pub enum SaveAnswer {
 
 /// The application callbacks that a replica uses while it restarts. All calls are made in order, from one thread.
 pub trait RestoreTarget {
-    /// Loads the state of a checkpoint, or the initial state. If it returns false, the restart tries an older
-    /// checkpoint.
+    /// Loads the state of a checkpoint, or the initial state. If this method returns false, the restart tries an older checkpoint.
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool;
 
-    /// Whether the application itself has failed. A `load` that returns false then says nothing about the checkpoint, and the restart
-    /// ends without another attempt.
+    /// Returns whether the application itself has failed. In that case a failed `load` does not mean that the checkpoint is unusable, so
+    /// the restart ends without trying an older checkpoint.
     fn has_failed(&self) -> bool {
         false
     }
@@ -81,7 +80,7 @@ pub trait RestoreTarget {
     /// Writes the application's state [XFER-46].
     fn save(&mut self, into: &mut dyn Write) -> SaveAnswer;
 
-    /// Reports that the checkpoint is durable under its final name.
+    /// Tells the application that the checkpoint is durable under its final name.
     fn saved(&mut self, checkpoint: &CheckpointInfo) {
         let _ = checkpoint;
     }
@@ -94,15 +93,15 @@ pub struct Restored {
     pub recovered: Recovered,
     /// The log, ready to append after the last accepted record.
     pub log: LogWriter,
-    /// Notes for the operator.
+    /// Messages about the restart, for the operator.
     pub notes: Vec<Note>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
 }
 
 impl Restored {
-    /// The accepted votes between the last executed decree and the newest vote. Such votes exist only if the newest vote is linked. The
-    /// engine takes them after [`Engine::recover`](crate::engine::Engine::recover).
+    /// Reads the accepted votes between the last executed decree and the newest vote. Such votes exist only if the newest vote is linked to
+    /// its predecessor, which allows pipelining. Pass the votes to the engine after [`Engine::recover`](crate::engine::Engine::recover).
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -123,7 +122,7 @@ impl Restored {
     }
 }
 
-/// A function that restarts from a directory: [`restore`], or its counterpart in another consensus core.
+/// A function that restarts from a directory: [`restore`], or its counterpart for another implementation of the consensus protocol.
 pub type Restore = fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
 /// Restores a replica: loads the newest usable checkpoint into `target`, replays the logs, truncates a torn tail and
@@ -139,12 +138,12 @@ pub fn restore(
     restore_with(directory, settings, target, Help::None)
 }
 
-/// Like [`restore`], for a replica that has other members. If a damaged checkpoint covers decrees that the logs lack,
-/// the replica starts with an older state, and the engine learns the rest from the others before it votes [HARD-374].
+/// Like [`restore`], but for a replica with peers. If a damaged checkpoint covers decrees that the logs lack, the replica starts from an
+/// older state. It fetches the missing decrees from its peers before it votes [HARD-374].
 ///
 /// # Errors
-/// Like [`restore`], and when there is no log either, because then nothing tells what this replica has accepted
-/// [HARD-69].
+/// Like [`restore`]. Also fails if the checkpoint is damaged and there is no log, because no file then shows what this replica has
+/// accepted [HARD-69].
 pub fn restore_or_learn(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -221,8 +220,8 @@ fn restore_with(
     Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
 }
 
-/// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if repairs are allowed, it is replaced by
-/// a file that makes the replica learn everything again.
+/// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if the caller allows repairs, the damaged
+/// file is replaced by one that makes the replica learn everything again.
 fn read_or_replace_promise(
     directory: &Directory,
     help: Help,
@@ -273,9 +272,10 @@ fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreEr
     for name in logs.chain(checkpoint) {
         let path = directory.file(name);
         let synced = match directory.disk().open(&path, OpenMode::Write) {
-            // A file that this process cannot write belongs to another user, who is responsible for it.
+            // Skip the sync if this process may not write the file. The file belongs to another user, who is responsible for syncing it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            // If the sync fails, rewrite the file now. The system reports a write error only once, so it would be missed after a restart.
+            // If the sync fails, rewrite the file now. The system reports a write error only once, so a sync after the next restart would
+            // not reveal the error.
             opened => opened.and_then(|file| file.sync().or_else(|_| file.rewrite(0))),
         };
         synced.map_err(|error| RestoreError::new(path, error))?;
@@ -376,8 +376,8 @@ fn open_ahead(
         let number = replay.voting_configuration.number;
         let header = Header::new(version, replay.promised.member, name, number, replay.promised);
         let prepare = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
-        // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in versions 1 and 2. Their
-        // checkpoints cannot store a promise, so the Prepare would make a legacy replica fail at its next checkpoint.
+        // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in protocol versions 1 and 2.
+        // Their checkpoints cannot store a promise, so the Prepare would make a legacy replica fail at its next checkpoint.
         if loaded.version.has_configuration() && prepare.encode().is_ok() {
             log.append(&prepare, None).map_err(fail)?;
         }

@@ -11,7 +11,7 @@ use super::disk::Disk;
 use crate::format::{FileName, copy_mark};
 use crate::types::Decree;
 
-/// The number of files to keep.
+/// How many checkpoints and log files to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The number of checkpoint files to keep, at least 1. Legacy: m_maxCheckpoints, default 4.
@@ -56,8 +56,8 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     names
 }
 
-/// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. Without any record, a restarting replica would
-/// conclude that it has lost its logs [HARD-398].
+/// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. If no log record were left, a restarting replica
+/// would conclude that it has lost its logs [HARD-398].
 fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
     let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
     used.map_or(needed, |used| needed.min(*used))
@@ -69,8 +69,8 @@ impl Directory {
         self.retain_from(retention, Decree(u64::MAX))
     }
 
-    /// Deletes obsolete files. Call this after a new checkpoint is durable. The log `needed` and all later logs are kept, because the
-    /// application may not yet have executed up to a copied checkpoint.
+    /// Deletes obsolete files. Call this after a new checkpoint is durable. The log `needed` and all later logs are kept, because the new
+    /// checkpoint may have been copied from another member, and the application may not have reached its decree yet.
     ///
     /// # Errors
     /// This function does not fail. It returns the files that could not be deleted or listed [STOR-58] [HARD-362].

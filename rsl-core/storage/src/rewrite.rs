@@ -1,5 +1,4 @@
-//! Creating and changing checkpoint files while no replica uses them: a new file, other members or another version
-//! [STOR-71].
+//! Creates checkpoint files, or changes their member list or version, while no replica uses them [STOR-71].
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -15,7 +14,7 @@ use crate::format::{BodyLayout, CheckpointHeader, FileName, HeaderEncodeError};
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, MemberSetError, ProtocolVersion};
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 
-/// The number of bytes of a raw body that are buffered before a write.
+/// The size of the write buffer, in bytes, for a checkpoint body that is not divided into blocks.
 const RAW: u64 = 1 << 20;
 
 /// Why a checkpoint file cannot be created or changed. An existing file stays unchanged.
@@ -30,16 +29,16 @@ pub enum RewriteError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// The damage.
+        /// Why the checkpoint cannot be read.
         error: CheckpointError,
     },
     /// The header cannot be encoded.
     #[error(transparent)]
     Encode(#[from] HeaderEncodeError),
-    /// The members cannot be used in this version.
+    /// The member list is not valid in the checkpoint's protocol version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// Members are needed from version 3 on.
+    /// No member list was given, but checkpoints of version 3 and later need one.
     #[error("members are needed from version 3 on")]
     NoMembers,
     /// Files of versions 1 and 2 contain no members.
@@ -56,8 +55,8 @@ impl From<EncodeError> for RewriteError {
     }
 }
 
-/// A checkpoint file that is being written. It accepts the state. The header is written last, so that an incomplete
-/// file is never a checkpoint. The file is removed if this is dropped before it is finished [HARD-536].
+/// A writer for a new checkpoint file, to which the caller writes the application state. The header is written last, so that an incomplete
+/// file is never a valid checkpoint. Dropping an unfinished writer removes the file [HARD-536].
 pub struct CheckpointRewrite {
     disk: Arc<dyn Disk>,
     file: Arc<dyn DiskFile>,
@@ -66,7 +65,7 @@ pub struct CheckpointRewrite {
     layout: BodyLayout,
     block: Vec<u8>,
     size: u64,
-    /// The checksum of the state so far.
+    /// The checksum of the application state that has been written so far.
     state: Checksum,
     finished: bool,
 }
@@ -78,7 +77,7 @@ impl std::fmt::Debug for CheckpointRewrite {
 }
 
 impl CheckpointRewrite {
-    /// Creates or overwrites the file.
+    /// Starts writing a checkpoint at `path`, and overwrites any existing file there.
     ///
     /// # Errors
     /// When the device fails, or the header has an impossible layout.
@@ -145,10 +144,10 @@ impl CheckpointRewrite {
         Ok(())
     }
 
-    /// Writes the rest of the state, then the header. Each is synced. Then reads the file as a starting replica would.
+    /// Writes and syncs the rest of the state, and then the header. Finally verifies the file by reading it as a starting replica would.
     ///
     /// # Errors
-    /// When the device fails, or the file does not read as it was written. Then the file is not a checkpoint.
+    /// When the device fails, or the data read back differs from the data written. The file is then not a valid checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
         self.put_block()?;
         if self.header.version.has_string_ids() {
@@ -190,7 +189,8 @@ impl Write for CheckpointRewrite {
 impl Drop for CheckpointRewrite {
     fn drop(&mut self) {
         if !self.finished {
-            // `drop` cannot return an error. Without a header the file is not a checkpoint anyway.
+            // Ignore a failure to remove the file. `drop` cannot return an error, and a file without a header cannot be mistaken for a
+            // checkpoint.
             let _ = self.disk.remove(&self.path);
         }
     }
@@ -260,8 +260,8 @@ pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
 }
 
-/// The header of a checkpoint with other members. If `version` is given, the header gets that version too. The next
-/// vote stays unchanged [STOR-72] [STOR-73].
+/// Returns a copy of the checkpoint header `old` with its member list replaced. If `version` is given, the version is replaced too. The
+/// next vote stays unchanged [STOR-72] [STOR-73].
 ///
 /// # Errors
 /// When the members, or the ids in the header, cannot be used in that version.
@@ -284,7 +284,7 @@ pub fn changed_header(
     });
     header.version = version;
     if !version.has_string_ids() {
-        // Version 3 has no blocks [HARD-538] [HARD-55].
+        // A checkpoint of protocol version 3 is not divided into blocks [HARD-538] [HARD-55].
         header.block_size = 0;
         header.size = 0;
     }
@@ -325,7 +325,7 @@ pub fn change_set(
 pub(super) enum PendingChange {
     Keep,
     ToNewMembers,
-    /// An empty vote replaces the reconfiguration.
+    /// Replaces the pending reconfiguration in the checkpoint's header with an empty vote.
     Drop,
 }
 
@@ -356,7 +356,7 @@ pub(super) fn rewrite(
         }
     }
     mark_intent(&**disk, parent(target), &header)?;
-    // The closure closes the source at its end, because Windows may refuse to replace an open file.
+    // The closure owns the source file and closes it on return, because Windows may refuse to replace an open file.
     replace(disk, target, header, move |file| {
         let mut buffer = vec![0; 1 << 20];
         loop {
@@ -398,7 +398,7 @@ fn replace(
     Ok(())
 }
 
-/// The path with a suffix.
+/// Returns `path` with `suffix` appended.
 pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut longer = path.as_os_str().to_owned();
     longer.push(suffix);
@@ -408,7 +408,7 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Renames a complete file durably. If that fails, the file is removed.
 pub(super) fn publish(disk: &Arc<dyn Disk>, temporary: &Path, path: &Path) -> io::Result<()> {
     disk.rename(temporary, path).inspect_err(|_| {
-        // Best effort: a file whose name ends in .tmp is neither log nor checkpoint.
+        // Ignore a failure to remove the file. A leftover `.tmp` file is never mistaken for a log or a checkpoint.
         let _ = disk.remove(temporary);
     })?;
     disk.sync_dir(parent(path))

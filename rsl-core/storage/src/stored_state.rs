@@ -39,7 +39,7 @@ impl StoredPosition {
     /// empty state.
     pub const LOADING: StoredPosition = StoredPosition { set: None, decree: Decree(u64::MAX) };
 
-    /// Whether this position has the decree of [`LOADING`](Self::LOADING).
+    /// Whether this position marks a partly loaded state. Only the decree is compared with [`LOADING`](Self::LOADING).
     #[must_use]
     pub const fn is_loading(&self) -> bool {
         self.decree.0 == Self::LOADING.decree.0
@@ -64,8 +64,8 @@ impl StoredPosition {
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
-    /// Writes this position as the body of the checkpoint for decree `at`. The written decree is capped at `at`, because the state may be
-    /// ahead of the checkpoint after a copy or a restart.
+    /// Writes this position as the body of the checkpoint for decree `at`. The written decree is capped at `at`, because the application's
+    /// state on disk may be ahead of the checkpoint after a restart, or after the state was copied from another member.
     ///
     /// # Errors
     /// When writing to `into` fails.
@@ -74,8 +74,8 @@ impl StoredPosition {
         into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
     }
 
-    /// Returns the position in a checkpoint that only points to a state on disk. Returns `None` if the checkpoint holds the full state; the
-    /// caller can then still read that state.
+    /// Reads the log position that a checkpoint holds in place of the state, if the application keeps its state on disk. Returns `None` if
+    /// the checkpoint holds the full state; the caller can then still read that state.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -89,7 +89,7 @@ impl StoredPosition {
     }
 }
 
-/// Why a stored state does not belong to a directory.
+/// Why the application's state on disk does not match a member directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the application's state is at {stored}, and the log at {log}: {}. Give the replica its own state. If there is none, move this one \
@@ -102,14 +102,14 @@ pub struct Mismatch {
     is_foreign: bool,
 }
 
-/// The facts about a directory that determine which stored states can belong to it.
+/// The facts about a member directory that are used to check whether the application's state on disk belongs to that directory.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// The directory's set and that set's ancestors, if the set has an identity.
+    /// The identity of the directory's set, and the earlier sets from which that set descends. `None` if the set has no identity.
     pub lineage: Option<Lineage>,
-    /// True if no replica is known to have voted from this directory, for example because a tool has just created it. If the state is ahead
-    /// of the log in such a directory, the cause cannot be lost log entries.
+    /// True if no replica is known to have voted from this directory, for example because a tool has just created it. If the application's
+    /// state on disk is ahead of the log in such a directory, the cause cannot be lost log entries.
     pub is_unused: bool,
     /// Whether the member list given at startup differs from the list under which the replica has voted. Saving a checkpoint would make the
     /// given list permanent.
@@ -127,12 +127,14 @@ impl Provenance {
         self.lineage.as_ref().map_or(&[], |lineage| &lineage.forks)
     }
 
-    /// Whether a state belongs to an unrelated set, or to an ancestor set at a decree after the fork [V7-45].
+    /// Returns true if the stored state belongs to an unrelated set. Also returns true if this set was forked from the state's set, but the
+    /// state is newer than the fork [V7-45].
     fn is_foreign(&self, stored: StoredPosition, pointer: Option<StoredPosition>) -> bool {
         let Some(set) = stored.set.filter(|set| Some(*set) != self.set()) else { return false };
         match self.forks().iter().find(|fork| fork.parent == set) {
             Some(fork) => stored.decree > fork.decree,
-            // Earlier releases did not record forks. In their directories, only the checkpoint names the parent set.
+            // Earlier releases did not record in the identity file which old set a set was recovered from. In their directories, only the
+            // checkpoint names the old set.
             None => pointer.and_then(|pointer| pointer.set) != Some(set),
         }
     }
@@ -142,16 +144,17 @@ impl Provenance {
 #[derive(Clone, Copy, Debug)]
 pub struct Resume {
     stored: StoredPosition,
-    /// The set of the directory.
+    /// The identity of the set that the member directory belongs to.
     set: Option<SetId>,
     is_foreign: bool,
-    /// Whether the stored state is unusable: it is older than the checkpoint, is partly loaded, or may be left over from before a restore.
+    /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly loaded, or may be left over from
+    /// before a restore.
     is_short: bool,
     /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
     is_whole: bool,
     /// See [`Provenance::is_unused`].
     is_unused: bool,
-    /// Whether the stored state is past the decree at which a recovery forked this set from the old set.
+    /// Whether the application's state on disk is past the decree at which a recovery created this set from an old set.
     is_after_fork: bool,
 }
 
@@ -169,7 +172,7 @@ impl Resume {
         Resume::of(stored, &Provenance { lineage, ..Provenance::default() }, checkpoint)
     }
 
-    /// Compares a stored state with the checkpoint that the replica restarts from.
+    /// Compares the application's state on disk with the checkpoint that the replica restarts from.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -183,9 +186,9 @@ impl Resume {
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // Distrust a state that may be left over from before a restore. Its decree can look valid, because the restored log reaches one
-        // decree past the backup, or up to the restore point. But the state may include requests of that last decree that the restore
-        // dropped.
+        // Distrust an application state on disk that may be left over from before a backup was restored. The state's decree can look valid,
+        // because the restored log extends one decree past the backup, or up to the restore point. But the restore may have dropped
+        // requests from the log's last decree, and the old state may include those requests.
         let is_nameless = stored.set.is_none() && directory.set().is_some();
         let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
@@ -199,7 +202,7 @@ impl Resume {
         })
     }
 
-    /// Whether the application has to load the checkpoint in place of its state.
+    /// Whether the application must replace its state on disk with the state in the checkpoint.
     #[must_use]
     pub const fn loads_checkpoint(&self) -> bool {
         self.is_short && self.is_whole && !self.is_foreign
@@ -224,17 +227,17 @@ impl Resume {
         }
     }
 
-    /// The last decree in the stored state. It is 0 if the state is half loaded.
+    /// The last decree that the application's state on disk includes, or 0 if that state is only partly loaded.
     #[must_use]
     pub const fn stored_decree(&self) -> Decree {
         self.stored.decree
     }
 
-    /// Checks the stored state against the log. A replica executes only decrees that are in its own log. So the state may be ahead of the
-    /// log only if the member has run before and has recorded a loss of log entries.
+    /// Checks the application's state on disk against the log. A replica executes only decrees that are in its own log. So the state may be
+    /// ahead of the log only if the member has run before and has recorded a loss of log entries.
     ///
     /// # Errors
-    /// When the state belongs to another set, or is ahead.
+    /// When the state belongs to another set, or is ahead of the log without such a loss.
     pub fn check(&self, recovered: &Recovered) -> Result<(), Mismatch> {
         let log = StoredPosition { set: self.set, decree: recovered.accepted.decree() };
         let is_ahead = self.stored.decree > log.decree && (self.is_unused || recovered.relearn.is_none());

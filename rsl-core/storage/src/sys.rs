@@ -6,12 +6,12 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
 
-/// The maximum time to wait for a lock. The system releases the lock when its holder ends.
+/// The maximum time to wait for a directory lock. It is zero on Unix, which releases a lock as soon as the process that holds it ends.
 #[cfg(unix)]
 pub(super) const LOCK_TIMEOUT: Duration = Duration::ZERO;
 
-/// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has ended,
-/// and a restarted replica must get its directory.
+/// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has ended, and a restarted replica
+/// must be able to lock its directory.
 #[cfg(windows)]
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,7 +52,8 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
     /// The size of a huge page. A device writes one such page up to twice as fast as the same bytes in scattered small pages.
     const PIECE: usize = 2 * 1024 * 1024;
     thread_local! {
-        /// The buffer has twice the size of `PIECE`, so that it contains an aligned piece. The rest is never touched, and takes no memory.
+        /// The buffer for direct writes. It is twice as long as `PIECE`, so that it always contains `PIECE` bytes that are aligned to a
+        /// huge page. The rest is never touched, and takes no memory.
         static BUFFER: RefCell<Option<MmapMut>> = RefCell::new(MmapMut::map_anon(2 * PIECE).ok().inspect(|buffer| {
             // This is a hint: small pages work too.
             let _ = buffer.advise(Advice::HugePage);
@@ -95,7 +96,7 @@ pub(super) fn reserve(file: &File, end: u64) {
     let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, end);
 }
 
-/// Reserves disk blocks. Only Linux can do that without changing the file size.
+/// Does nothing, because only Linux can reserve disk blocks without changing the file size.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn reserve(_file: &File, _end: u64) {}
 
@@ -116,11 +117,11 @@ pub(super) const fn discard(_file: &File, _offset: u64, _length: u64) {}
 /// range extends to the end of the file.
 #[cfg(target_os = "linux")]
 pub(super) fn leave_cache(file: &File, offset: u64, length: Option<NonZeroU64>) {
-    // This is a hint: a file system without a device has no other copy to read.
+    // Ignore errors, because this call is only a hint. A file system without a backing device has only the cached copy anyway.
     let _ = rustix::fs::fadvise(file, offset, length, rustix::fs::Advice::DontNeed);
 }
 
-/// Removes pages from the page cache. Only Linux supports that for files that are not opened with direct I/O.
+/// Does nothing, because only Linux can evict a file's pages from the page cache without using direct I/O.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn leave_cache(_file: &File, _offset: u64, _length: Option<NonZeroU64>) {}
 
@@ -130,8 +131,8 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)
 }
 
-/// Renames a file and replaces an existing file of the new name. The replica opens all its files so that other
-/// handles may rename and delete them.
+/// Renames a file and replaces an existing file of the new name. The replica opens all its files in a mode that allows them to be renamed
+/// or deleted while open.
 #[cfg(windows)]
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     undisturbed(|| std::fs::rename(from, to))
@@ -191,7 +192,7 @@ pub(super) fn sync_open_dir(open: &File, directory: &Path) -> io::Result<()> {
 /// Whether the error means that the file system cannot sync directories. Any other error is a failure.
 #[cfg(unix)]
 fn cannot_sync(code: i32) -> bool {
-    // The last two have the same value on some systems.
+    // `ENOTSUP` and `EOPNOTSUPP` have the same value on some systems.
     [libc::EINVAL, libc::ENOTSUP, libc::EOPNOTSUPP].contains(&code)
 }
 
@@ -216,8 +217,8 @@ fn warn_of_names(directory: &Path, error: &io::Error) {
     });
 }
 
-/// Waits until the names in a directory are on stable storage. NTFS writes names to its journal; flushing the
-/// directory flushes the journal, if the file system and the permissions of this process allow it.
+/// Waits until the names in a directory are on stable storage. NTFS writes names to its own metadata journal. Flushing the directory
+/// flushes that journal, if the file system and the permissions of this process allow it.
 #[cfg(windows)]
 pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     use std::os::windows::fs::OpenOptionsExt;
@@ -229,7 +230,7 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
         .custom_flags(FILE_FLAG_BACKUP_SEMANTICS)
         .open(directory);
     match opened.and_then(|directory| directory.sync_all()) {
-        // NTFS keeps the order of name changes without a flush.
+        // Ignore this error, because NTFS persists directory changes in order even without a flush.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         Err(error) if error.raw_os_error().is_some_and(cannot_sync) => {
             warn_of_names(directory, &error);
@@ -239,7 +240,8 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The device and the inode. Windows needs no such id: it does not remove or replace the directory of an open file.
+/// Returns the device and inode numbers that identify a file. Windows needs no such id, because it does not allow a directory with an open
+/// file to be removed or replaced.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "other systems have none")]
 pub(super) fn file_id(metadata: &std::fs::Metadata) -> Option<(u64, u64)> {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 use super::os::OsDisk;
 
-/// The disk of the operating system, with the guards that a tool needs under `sudo`. On Windows it is the same as [`OsDisk`].
+/// The real file system, with the safeguards for symlinks and file ownership that a tool needs under `sudo`. On Windows it is the same as
+/// [`OsDisk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToolDisk {
     /// Used to modify an existing member directory. New files inherit the directory's permissions, so that the member can use them.
@@ -75,7 +76,8 @@ mod guarded {
     use crate::directory::parent;
     use crate::format::TEMP_DIRECTORY;
 
-    /// With `O_PATH`, a process on Linux can use a directory that it has no permission to list.
+    /// The flag for opening a directory only to reach the files in it. On Linux, `O_PATH` works even without permission to list the
+    /// directory.
     #[cfg(target_os = "linux")]
     const SEARCH: OFlags = OFlags::PATH;
     #[cfg(not(target_os = "linux"))]
@@ -113,14 +115,15 @@ mod guarded {
         opened.map(File::from).map_err(|error| explain(path, error))
     }
 
-    /// Gives a new file or directory the owner of its parent directory, and the parent's permission bits that are set in `inherited`.
+    /// Gives a new file or directory the same owner as its parent directory. With `ToolDisk::InPlace`, also copies the parent's
+    /// permissions, masked by `inherited`.
     fn give_away(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
         let above = directory.metadata()?;
-        // Only root may change the owner. Another user needs to set at most the group.
+        // Only root may change the owner. If that fails, set only the group.
         let _ = fchown(new, Some(above.uid()), Some(above.gid()))
             .or_else(|_| fchown(new, None, Some(above.gid())));
         if disk == ToolDisk::InPlace {
-            // Some file systems have no permissions.
+            // Ignore a failure, because some file systems do not support permissions.
             let _ = new.set_permissions(Permissions::from_mode(above.mode() & inherited));
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! The library's file descriptors share a process with those of the service. A child of `fork` must not keep them, and
-//! none of them may take the number of a standard stream.
+//! Protects the library's file descriptors, which live in the service's process. A forked child must not keep them, and none may get the
+//! number of stdin, stdout or stderr.
 
 #[cfg(unix)]
 pub use unix::{NotInherited, fill_standard_streams, for_each_not_inherited, placeholder};
@@ -11,20 +11,20 @@ mod unix {
     use std::os::fd::{AsRawFd, IntoRawFd as _, RawFd};
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// One bit for each descriptor, up to Linux's usual limit. It is a fixed array of atomics, because a child of
-    /// `fork` may neither lock nor allocate.
+    /// A bitmap of the descriptors that a forked child must not keep, sized for Linux's usual limit. It is a fixed array of atomics,
+    /// because a forked child may neither lock nor allocate.
     static NOT_INHERITED: [AtomicU64; 1 << 14] = [const { AtomicU64::new(0) }; 1 << 14];
 
-    /// Marks a descriptor, so that [`for_each_not_inherited`] reports it. The mark must be dropped before the
-    /// descriptor is closed.
+    /// Marks a descriptor that a forked child process must not keep, so that [`for_each_not_inherited`] reports it. Drop this value before
+    /// closing the descriptor.
     ///
-    /// A child that kept a lock or a listener would prevent the restart of its dead parent. A child that kept a
-    /// connection would hide that death from the peer.
+    /// If the parent dies, a child that still holds a lock or a listening socket prevents the parent from restarting. A child that still
+    /// holds a connection keeps the peer from noticing that the parent has died.
     #[derive(Debug)]
     pub struct NotInherited(usize);
 
     impl NotInherited {
-        /// Marks a descriptor.
+        /// Marks a descriptor as one that a forked child process must not inherit.
         pub fn new(open: &impl AsRawFd) -> NotInherited {
             let number = usize::try_from(open.as_raw_fd()).unwrap_or(usize::MAX);
             if let Some(bits) = NOT_INHERITED.get(number / 64) {
@@ -42,7 +42,7 @@ mod unix {
         }
     }
 
-    /// For a child of `fork`: calls `give_up` with each descriptor that it must not keep.
+    /// Calls `give_up` with each descriptor that a forked child process must not keep. Call this in the child.
     pub fn for_each_not_inherited(mut give_up: impl FnMut(RawFd)) {
         for (first, bits) in (0..).step_by(64).zip(&NOT_INHERITED) {
             let mut bits = bits.load(Ordering::SeqCst);
@@ -53,13 +53,13 @@ mod unix {
         }
     }
 
-    /// Opens a descriptor that cannot be written. It falls back to `/`, because a `chroot` may have no `/dev`.
+    /// Opens `/dev/null` read-only, to occupy a file descriptor. Falls back to `/`, because a `chroot` may have no `/dev`.
     pub fn placeholder() -> io::Result<File> {
         File::open("/dev/null").or_else(|_| File::open("/"))
     }
 
-    /// Opens a placeholder for each standard stream that the process has closed. Otherwise a log file could get the descriptor number of
-    /// that stream, and anything that the process prints would damage the file.
+    /// Opens a placeholder file for each standard stream that the process has closed. Otherwise a log file could get the descriptor number
+    /// of that stream, and anything that the process prints would damage the file.
     pub fn fill_standard_streams() {
         while let Some(stream) = placeholder().ok().filter(|file| file.as_raw_fd() <= 2) {
             // The descriptor is leaked on purpose, so that it stays open.
@@ -68,14 +68,14 @@ mod unix {
     }
 }
 
-/// Windows has no `fork`.
+/// A stub that does nothing, because Windows has no `fork`.
 #[cfg(not(unix))]
 #[derive(Debug)]
 pub struct NotInherited;
 
 #[cfg(not(unix))]
 impl NotInherited {
-    /// Does nothing.
+    /// Does nothing, because this guard has an effect only on Unix.
     pub const fn new<T>(_: &T) -> NotInherited {
         NotInherited
     }

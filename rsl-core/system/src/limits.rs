@@ -12,7 +12,7 @@ use crate::descriptors;
 /// `OPEN_MAX`. A rejected value would leave the limit at 256.
 #[cfg(unix)]
 const FILES_WANTED: u64 = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
-/// With a lower limit, a replica with a few peers, clients and logs may run out of descriptors.
+/// The threshold for a low open-file limit. Below it, even a replica with few peers, clients and logs may run out of descriptors.
 #[cfg(unix)]
 const FEW_FILES: u64 = 256;
 
@@ -35,12 +35,12 @@ pub const fn memory() -> Option<u64> {
     None
 }
 
-/// Descriptors that are held back, so that a log, a checkpoint or a peer's connection can be opened even when strangers
-/// or the application's clients use all other descriptors [HARD-103].
+/// Spare file descriptors. They allow a log, a checkpoint or a peer connection to be opened even if unknown hosts or the application's
+/// clients have used up all other descriptors [HARD-103].
 static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));
 
-/// Opens a file or a socket that the replica cannot do without. If no descriptor is free, releases one from the
-/// reserve.
+/// Opens a file or a socket that the replica cannot do without. If no descriptor is free, closes one of the spare descriptors that are kept
+/// for this purpose.
 pub fn open_reserved<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     descriptors::fill_standard_streams();
     RESERVE.open(open).map_err(explain)
@@ -56,7 +56,7 @@ const NO_FILES: [i32; 2] = [libc::EMFILE, libc::ENFILE];
 #[cfg(not(unix))]
 const NO_FILES: [i32; 0] = [];
 
-/// Placeholder files, each of which holds one descriptor.
+/// Files that are held open only to reserve file descriptors for later use.
 struct Reserve(Mutex<Vec<File>>);
 
 impl Reserve {
@@ -70,7 +70,7 @@ impl Reserve {
         }
     }
 
-    /// Fills the reserve up to `count` descriptors. Returns whether it now holds that many.
+    /// Opens spare file descriptors until this reserve holds `count` of them. Returns false if one cannot be opened.
     #[cfg(unix)]
     fn fill(&self, count: usize) -> bool {
         let mut held = self.0.lock();
@@ -84,14 +84,14 @@ impl Reserve {
     }
 }
 
-/// How many descriptors the reserve should hold.
+/// Returns how many spare file descriptors to keep in `RESERVE`.
 #[cfg(unix)]
 fn reserved() -> usize {
     open_files().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
 }
 
-/// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the operator knows
-/// before a replica ends for lack of a descriptor [HARD-103].
+/// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the operator knows before a replica
+/// runs out of file descriptors and stops [HARD-103].
 #[cfg(unix)]
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -152,7 +152,7 @@ pub fn explain(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {why}"))
 }
 
-/// Returns the error unchanged: this system has no limit to name.
+/// Returns the error unchanged, because this platform has no open-file limit to add to the message.
 #[cfg(not(unix))]
 pub fn explain(error: io::Error) -> io::Error {
     error
@@ -173,7 +173,7 @@ pub fn explain_thread(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {why}"))
 }
 
-/// Returns the error unchanged: this system has no thread limit to name.
+/// Returns the error unchanged, because this platform has no thread limit to add to the message.
 #[cfg(not(unix))]
 pub fn explain_thread(error: io::Error) -> io::Error {
     error

@@ -39,14 +39,14 @@ impl Released {
     }
 }
 
-/// The application's callbacks. Everything that may still call the application holds this table, and dropping it
-/// releases the application.
+/// The application's callbacks. Everything that may still call the application holds this table. Dropping the table calls the application's
+/// `release` callback.
 pub(crate) struct Table {
     pub(super) application: rsl_application,
     pub(super) released: Arc<Released>,
 }
 
-// SAFETY: the header says that callbacks run on any thread.
+// SAFETY: the C header requires that the callbacks can run on any thread.
 unsafe impl Send for Table {}
 // SAFETY: the C header says that callbacks run on any thread, and nothing changes the table.
 unsafe impl Sync for Table {}
@@ -63,7 +63,7 @@ impl Drop for Table {
 }
 
 impl Table {
-    /// Checks the callbacks. The application is released even if its table is refused.
+    /// Checks the application's callbacks, and creates the table. The `release` callback is called even if the check fails.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
         let table = Arc::new(Table { application, released: Arc::default() });
         let has = application;
@@ -106,13 +106,13 @@ impl Table {
         }
     }
 
-    /// Creates a state of the application. `store` is used only for a state on disk.
+    /// Creates an instance of the application's state. `store` is the directory of a state on disk, and is ignored for a state in memory.
     pub(super) fn create(self: &Arc<Self>, store: &Path) -> Foreign {
         let store = self.is_on_disk().then(|| c_path(store));
         let mut state = null_mut();
         let store = store.as_ref().map_or(null(), |store| store.as_ptr());
         let create = self.application.create.expect("it was checked");
-        // SAFETY: the context lives as long as the table, and the other pointers are valid during the call.
+        // SAFETY: the context stays valid as long as this table of callbacks exists, and the other pointers are valid during the call.
         let created = checked("create", || unsafe { create(self.application.ctx, store, &raw mut state) });
         let object =
             created.map(|()| Arc::new(Object { state: Opaque::new(state), table: Arc::clone(self) }));
@@ -120,7 +120,7 @@ impl Table {
     }
 }
 
-/// A state of the application.
+/// Owns one instance of the application's state, which the `create` callback has made.
 struct Object {
     state: Opaque,
     table: Arc<Table>,
@@ -168,7 +168,7 @@ impl Drop for Transaction<'_> {
 /// A command up to this length needs no allocation.
 pub(super) const SHORT: usize = 128;
 
-/// A command, with the version of the set that it needs.
+/// A command, with the service version that the set must have reached before the command can be applied.
 pub(super) struct Command {
     pub(super) bytes: SmallVec<[u8; SHORT]>,
     pub(super) required_version: u32,
@@ -183,7 +183,7 @@ impl Codec for Command {
         Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
     }
 
-    /// Checks nothing, because only the language wrapper can tell whether the bytes can be decoded.
+    /// Accepts any encoded command, and appends no suffix to it. Only the language binding can tell whether the bytes can be decoded.
     fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
@@ -210,7 +210,7 @@ pub(super) struct Foreign {
     object: Result<Arc<Object>, String>,
 }
 
-/// Calls an optional callback that takes the state first.
+/// Calls an optional callback whose first argument is the application's state.
 macro_rules! call {
     ($foreign:expr, $name:ident $(, $argument:expr)*) => {
         $foreign.state().and_then(|state| {

@@ -1,4 +1,4 @@
-//! How a callback of the application is called, and how it reads, writes and fails.
+//! Invokes the application's callbacks, and provides the functions with which they read input, write output and report failures.
 
 use std::cell::Cell;
 use std::ffi::{c_char, c_void};
@@ -11,7 +11,8 @@ use super::rsl_applying;
 use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// The kind of callback that the calling thread is inside. Later variants allow fewer calls.
+/// The kind of callback that the calling thread is inside. The variants are ordered: the later the variant, the fewer library functions the
+/// callback may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Inside {
     Nothing,
@@ -34,7 +35,8 @@ impl Inside {
         INSIDE.get()
     }
 
-    /// Runs `callback` with the thread marked as inside it. `callback` is foreign code, which does not unwind.
+    /// Runs `callback`, and meanwhile marks this thread as being inside a callback of the kind `self`. `callback` is foreign code, which
+    /// does not unwind.
     pub(super) fn call<T>(self, callback: impl FnOnce() -> T) -> T {
         let outer = INSIDE.replace(self.max(Inside::now()));
         let result = callback();
@@ -42,8 +44,8 @@ impl Inside {
         result
     }
 
-    /// Fails if this thread is inside a more restrictive kind of callback than `self`, because the call could then wait for that
-    /// callback.
+    /// Fails if this thread is inside a kind of callback that is more restrictive than `self`. A library call from there could deadlock by
+    /// waiting for that callback.
     pub(super) fn at_most(self) -> Result<(), Fail> {
         if Inside::now() <= self {
             return Ok(());
@@ -59,9 +61,9 @@ impl Inside {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opaque(*mut c_void);
 
-// SAFETY: the header says that callbacks run on any thread, and which callbacks run concurrently.
+// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run concurrently.
 unsafe impl Send for Opaque {}
-// SAFETY: as above.
+// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run concurrently.
 unsafe impl Sync for Opaque {}
 
 impl Opaque {
@@ -111,7 +113,8 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
     is_trusted.into()
 }
 
-/// Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
+/// Fills in the position and the time of the command that is being applied, and the service version that the set uses. Outside the `apply`
+/// callback, it returns `RSL_E_STATE`. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -126,13 +129,15 @@ pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_st
     })
 }
 
-/// Takes the bytes that a callback writes. It is valid until the callback returns, for one thread at a time.
+/// A stream to which a callback writes its output. The stream is valid until the callback returns, and only one thread at a time may use
+/// it.
 pub struct rsl_output {
     into: *mut dyn Write,
     failure: Option<io::Error>,
 }
 
-/// Supplies the bytes that a callback reads. It is valid until the callback returns, for one thread at a time.
+/// A stream from which a callback reads its input. The stream is valid until the callback returns, and only one thread at a time may use
+/// it.
 pub struct rsl_input {
     from: *mut dyn Read,
     failure: Option<io::Error>,
@@ -181,7 +186,7 @@ fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>
     result.map_err(|error| Fail::new(RSL_E_IO, failure.insert(error).to_string()))
 }
 
-/// Writes all of these bytes. After RSL_E_IO the callback should return, because it counts as failed whatever it returns.
+/// Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as failed regardless of its result.
 ///
 /// # Safety
 /// `output` is NULL or was passed to a running callback; `bytes` is valid for `len` bytes.
@@ -192,14 +197,14 @@ pub unsafe extern "C" fn rsl_output_write(
     len: usize,
 ) -> rsl_status {
     guard!(caught, [output = borrow_mut(output), bytes = bytes(bytes, len)] {
-        // SAFETY: `writing` still borrows the writer.
+        // SAFETY: the function `writing`, which created `output`, is still running and still borrows the writer.
         let into = unsafe { &mut *output.into };
         step(&mut output.failure, || into.write_all(bytes))
     })
 }
 
-/// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should
-/// return, because it counts as failed whatever it returns.
+/// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should return,
+/// because the callback counts as failed regardless of its result.
 ///
 /// # Safety
 /// `input` is NULL or was passed to a running callback; `buffer` is valid for `cap` bytes; `count` can be written.
@@ -211,7 +216,7 @@ pub unsafe extern "C" fn rsl_input_read(
     count: *mut usize,
 ) -> rsl_status {
     guard!(caught, [input = borrow_mut(input), buffer = buffer(buffer.cast::<u8>(), cap), count = out(count)] {
-        // SAFETY: `reading` still borrows the reader.
+        // SAFETY: the function `reading`, which created `input`, is still running and still borrows the reader.
         let from = unsafe { &mut *input.from };
         let mut filled = 0;
         step(&mut input.failure, || {

@@ -1,4 +1,4 @@
-//! The thread that completes the calls of a replica, and their outcomes.
+//! Defines the thread that completes a replica's asynchronous calls, and the outcomes of those calls.
 
 use std::ffi::{CString, c_void};
 use std::future::poll_fn;
@@ -38,8 +38,8 @@ pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Op
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
-        // Reset the result of `rsl_last_wait` here, because every asynchronous call creates a `Done`. Cancellable calls set the result
-        // later.
+        // Every asynchronous call creates a `Done`, so this is the place to reset the id that `rsl_last_wait` returns. A cancellable call
+        // stores its own id afterwards.
         LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
@@ -107,7 +107,8 @@ async fn give_way() {
 }
 
 impl Caller {
-    /// Starts the thread. It holds `table`, so that the application is not released before every call is completed.
+    /// Starts the thread that runs completion callbacks. The thread holds `table`, so that the application's `release` callback does not
+    /// run before every call is completed.
     pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -169,13 +170,13 @@ impl Caller {
             done.complete(&outcome);
             drop(self);
         };
-        // The thread outlives every call, so the send cannot fail.
+        // The completion thread, which receives from `woken`, outlives every call, so the send cannot fail.
         let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send(call)));
         task.detach();
         runnable
     }
 
-    /// Runs a call on the thread that completes calls.
+    /// Runs an asynchronous call on the thread that runs the completion callbacks.
     pub(super) fn spawn<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -184,8 +185,8 @@ impl Caller {
         self.task(call, done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback. The call begins on the calling thread, so the completion
-    /// thread wakes only when the call finishes.
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback other than its completion callback. The call begins on the calling
+    /// thread, so the completion thread wakes only when the call finishes.
     pub(super) fn begin<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -195,7 +196,7 @@ impl Caller {
     }
 }
 
-/// See [`rsl_outcome`].
+/// The result of an asynchronous call. The application receives it as an [`rsl_outcome`].
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) code: i32,

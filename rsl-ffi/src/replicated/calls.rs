@@ -20,7 +20,7 @@ use crate::guard::{self, Fail};
 const USUAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl rsl_replica {
-    /// Runs a call on the replica's thread.
+    /// Runs an asynchronous call on the thread that completes this replica's calls.
     pub(super) fn spawn<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
         (done, ctx): (rsl_done_fn, *mut c_void),
@@ -33,7 +33,7 @@ impl rsl_replica {
         Ok(())
     }
 
-    /// Like `spawn`, for a call that has no effect and so can be cancelled.
+    /// Like `spawn`, but the call can be cancelled. It is only for calls that have no side effects.
     pub(super) fn spawn_wait<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
         (done, ctx): (rsl_done_fn, *mut c_void),
@@ -160,7 +160,7 @@ pub unsafe extern "C" fn rsl_replica_write_many(
     })
 }
 
-/// Lends a state to a callback that reads it.
+/// Calls the callback `read` with a pointer to the application's state.
 pub(super) fn lend(
     read: unsafe extern "C" fn(*mut c_void, *const c_void),
     ctx: Opaque,
@@ -192,9 +192,9 @@ pub unsafe extern "C" fn rsl_replica_read(
     })
 }
 
-/// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts
-/// no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The
-/// first call with an age below two seconds may fail at a healthy member. Since ABI 1.19.
+/// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts no other
+/// member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The first call with a
+/// `max_age_ms` below two seconds may fail even at a healthy member. Since ABI 1.19.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -217,8 +217,8 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
     })
 }
 
-/// Passes this member's current state to the callback read, and then returns. The state may be of any age, or the empty state of a
-/// member with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
+/// Passes this member's current state to the callback `read`, and then returns. The state may be of any age, or the empty state of a member
+/// with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -249,7 +249,7 @@ pub unsafe extern "C" fn rsl_replica_ready(
 }
 
 /// Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and the reason if it cannot
-/// continue. A service should then stop it and exit with an error, so that it is started again.
+/// continue. After such a failure, a service should stop the replica and exit with an error, so that the process is restarted.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

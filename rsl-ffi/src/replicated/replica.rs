@@ -17,7 +17,7 @@ use crate::fatal::c_text;
 use crate::guard::{self, Fail};
 use crate::system;
 
-/// A running member, with the thread that completes its calls.
+/// A running member, and a handle to the thread that runs its completion callbacks.
 pub(super) type Running = (Replicated<Foreign>, Caller);
 /// Holds the running member. It is empty while the member is stopped.
 pub(super) type Slot = Arc<RwLock<Option<Running>>>;
@@ -25,8 +25,8 @@ pub(super) type Slot = Arc<RwLock<Option<Running>>>;
 /// One member of a set.
 pub struct rsl_replica {
     pub(super) slot: Slot,
-    /// Signals that the application's `release` callback has returned. It is `None` for a member of a test set, which only the test set
-    /// stops.
+    /// Signals that the application's `release` callback has returned. It is `None` for a member of a test set, because such a member is
+    /// stopped only through the test set.
     pub(super) released: Option<Arc<Released>>,
 }
 
@@ -38,8 +38,10 @@ pub(super) fn failed(why: impl ToString) -> Fail {
     Fail::new(RSL_E_FAILED, why.to_string())
 }
 
+/// Converts an array of `rsl_setting` to pairs of names and values.
+///
 /// # Safety
-/// `settings` is NULL or has `count` entries, whose texts are NULL or strings.
+/// `settings` is NULL or has `count` entries, whose names and values are NULL or C strings.
 pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result<Named, Fail> {
     let pair = |setting: &rsl_setting| {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
@@ -64,7 +66,7 @@ pub(super) fn check_process() -> Result<(), Fail> {
     Ok(())
 }
 
-/// Calls `start`. If it fails, this function waits until the application has been released.
+/// Calls `start`. If `start` fails, this function waits until the application's `release` callback has returned.
 pub(super) fn starting<T>(
     application: rsl_application,
     start: impl FnOnce(Arc<Table>, Arc<Released>) -> Result<T, Fail>,
@@ -92,8 +94,8 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
-    // The replica is started in a task, because this thread may be the completion thread of another replica, which cannot enter a
-    // runtime.
+    // The replica is started in a task, because this thread may be the completion thread of another replica. Such a thread cannot enter a
+    // second tokio runtime.
     let (sender, started) = mpsc::channel();
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
     let member =
@@ -108,11 +110,12 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     Ok((member, caller))
 }
 
-/// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does
-/// not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists
-/// further settings.
+/// Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as long as the restore takes, and
+/// does not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists further
+/// settings.
 ///
-/// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
+/// Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any other failure to start gives
+/// `RSL_E_FAILED`.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -161,8 +164,9 @@ impl rsl_replica {
 }
 
 /// Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every later call gives RSL_E_STATE.
-/// It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it returns at once,
-/// and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set it does nothing.
+/// The function returns when each call is completed, each state is destroyed and the `release` callback has returned. Inside a callback it
+/// returns at once, and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set
+/// it does nothing.
 ///
 /// # Safety
 /// `replica` is NULL or a handle.
@@ -207,7 +211,7 @@ pub unsafe extern "C" fn rsl_replica_get_progress(
     })
 }
 
-/// Calls the callback take once for each member of the set, and then returns.
+/// Calls the callback `take` once for each member of the set, and then returns.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -229,14 +233,14 @@ pub unsafe extern "C" fn rsl_replica_get_members(
                 is_voting: member.is_voting().into(),
                 is_leader: leader.as_ref().is_some_and(|leader| leader.id == member.id()).into(),
             };
-            // SAFETY: the member and its texts live during the call.
+            // SAFETY: `member` and its strings stay valid during the call.
             unsafe { take(ctx, &raw const member) };
         }
         Ok(())
     })
 }
 
-/// Passes the health of the replica to the callback take, and then returns. The call waits a second at most.
+/// Passes the health of the replica to the callback `take`, and then returns. The call waits a second at most.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

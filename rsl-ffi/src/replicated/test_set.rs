@@ -25,11 +25,11 @@ use crate::guard::{self, Fail};
 /// The functions of the set block for at most a minute per step, and must not be called from callbacks. RSL_E_FAILED means that the test
 /// has failed.
 ///
-/// A function that stops members first waits for all other calls on the set. To avoid a deadlock, use a member's handle for any call that
-/// can finish only after members have stopped.
+/// A function that stops members first waits for all other calls on the set. So if a call can finish only after members have stopped,
+/// making it on the set would deadlock. Make it on a member's handle instead.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
-    /// One slot for each member. A member's handles refer to its slot.
+    /// One slot for each member, which holds the member while it runs. A member's handles refer to its slot.
     slots: Vec<Slot>,
     caller: Caller,
     released: Arc<Released>,
@@ -64,8 +64,8 @@ impl rsl_test_set {
         self.caller.runtime().block_on(step)
     }
 
-    /// Runs a test operation that stops `member`. If `member` is `None`, the operation may stop any member. The slots are emptied
-    /// first, because stopping a member waits until nothing refers to it.
+    /// Runs a test operation that stops `member`. If `member` is `None`, the operation may stop any member. The affected members are first
+    /// removed from `slots`, because stopping a member waits until no reference to it remains.
     fn change<T>(
         &self,
         member: Option<usize>,
@@ -93,13 +93,13 @@ fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> St
         // SAFETY: the application has supplied the function and its context for this call, and the state is locked for reading.
         let text =
             foreign.state().and_then(|state| written("view", |into| unsafe { view(ctx, state, into) }));
-        // Bytes that are not UTF-8 are escaped, so that different views cannot look alike.
+        // Invalid UTF-8 is escaped instead of replaced, so that different outputs of the `view` callback do not look alike.
         String::from_utf8(or_fail(text)).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
     })
 }
 
-/// Starts 1 to 254 members, and waits until all vote and one leads. The set chooses directories, ids and addresses itself, and ignores
-/// the environment.
+/// Starts a test set of 1 to 254 members, and waits until all have begun to vote and one is the leader. The set chooses directories, ids
+/// and addresses itself, and ignores the environment.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -138,8 +138,8 @@ pub unsafe extern "C" fn rsl_test_set_start(
     })
 }
 
-/// Ends the members and removes their files. It returns as rsl_replica_stop does. No other thread may use the set any more, but the
-/// handles of its members stay valid. NULL is ignored.
+/// Ends the members and removes their files. Like `rsl_replica_stop`, the call waits until that is done, except inside a callback. No other
+/// thread may use the set any more, but the handles of its members stay valid. NULL is ignored.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -160,8 +160,8 @@ pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
     });
 }
 
-/// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle stays valid when the member restarts, and
-/// gives RSL_E_STATE while the member is stopped. Callbacks may call this.
+/// Stores a new handle of a member in `*replica`. Release the handle with `rsl_replica_free`. The handle stays valid when the member
+/// restarts, and gives RSL_E_STATE while the member is stopped. Callbacks may call this.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -178,7 +178,7 @@ pub unsafe extern "C" fn rsl_test_set_member(
     })
 }
 
-/// Waits for a leader that is not cut off from the majority, and writes its number to member.
+/// Waits for a leader that is not cut off from the majority, and writes the leader's number to `*member`.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -190,8 +190,8 @@ pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *
     })
 }
 
-/// Applies a command exactly once, even if elections occur meanwhile. It calls done with the answer before it returns RSL_OK. Only
-/// the bytes and the required version of write are used.
+/// Applies a command exactly once, even if elections occur meanwhile. The function calls `done` with the answer before it returns `RSL_OK`.
+/// Of the argument `write`, only the bytes and the required version are used.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -223,7 +223,7 @@ pub unsafe extern "C" fn rsl_test_set_stop(set: *const rsl_test_set, member: u32
     })
 }
 
-/// Stops a member, and starts it on its files.
+/// Stops a member, and restarts it with its existing files.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -281,9 +281,9 @@ pub unsafe extern "C" fn rsl_test_set_same_state(
     })
 }
 
-/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED
-/// names the first broken clause. The set needs three members, whose handles give RSL_E_STATE meanwhile. The function calls draw
-/// and view on this thread.
+/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. After `RSL_E_FAILED`,
+/// the error message names the first clause that was violated. The set needs three members. During the test, calls on their handles return
+/// `RSL_E_STATE`. The function calls draw and view on this thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -321,8 +321,9 @@ pub unsafe extern "C" fn rsl_test_set_record_history(
     })
 }
 
-/// Checks that this build, in this process, loads the checkpoints and replays the commands of a file from rsl_test_set_record_history with
-/// the same digests. Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+/// Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's checkpoints and replays its commands
+/// in this process, and compares the digests with the recorded ones. If there is no digest, it compares the answers. RSL_E_FAILED names the
+/// first difference. Since ABI 1.15.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -340,7 +341,7 @@ fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Comm
     let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
     Ok(move |random| {
         let mut required_version = 0;
-        // SAFETY: the application has supplied the function and its context for this call, and the pointers live during it.
+        // SAFETY: the application has supplied `draw` and its context for this call, and the pointers stay valid until `draw` returns.
         let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
         Command { bytes: or_fail(bytes).into(), required_version }
     })

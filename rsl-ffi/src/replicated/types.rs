@@ -1,4 +1,4 @@
-//! The structs and codes that cross the boundary.
+//! The structs and codes that are passed between C and Rust.
 
 use std::ffi::{c_char, c_void};
 
@@ -18,36 +18,39 @@ pub const RSL_OUTCOME_OK: i32 = 0;
 pub const RSL_OUTCOME_NOT_LEADER: i32 = 1;
 /// No leader accepted the command before the timeout, or this member has no state yet.
 pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
-/// Too many requests wait.
+/// The request was rejected because too many requests are already waiting.
 pub const RSL_OUTCOME_BUSY: i32 = 3;
-/// The command is too large, its idempotency key or retention is invalid, or it was skipped on an operator's order.
+/// The command was rejected: it is too large, its idempotency key or the key's retention time is invalid, or an operator has ordered the
+/// command to be skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
+/// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a library release that does not
+/// support idempotency keys.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
-/// The command may have been applied, or may still be.
+/// The outcome is unknown: the command may have been applied, or may be applied later.
 pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
-/// A later request of the same client was applied, and the answer to this one is forgotten.
+/// A later request of the same client has been applied, so the answer to this request is no longer stored.
 pub const RSL_OUTCOME_OUTDATED: i32 = 8;
-/// The request was applied before, and its answer cannot be repeated.
+/// The request has already been applied, but its answer can no longer be returned.
 pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
-/// The set no longer has a record of this client. The client's next request number must exceed the field number of the outcome.
+/// The set no longer has a record of this client. The client's next request number must exceed the outcome's field `number`.
 pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
 /// The state could not be brought up to date in time.
 pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
-/// The stream has fallen behind: the oldest command that the member still has is at the position in the outcome.
+/// The reader of the stream has fallen behind, and the member no longer has the requested commands. The outcome holds the position of the
+/// oldest command that is still available.
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
-/// The number or the key of this request was used for another command. Since ABI 1.15.
+/// The request number or idempotency key was already used for a different command. Since ABI 1.15.
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
 /// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
-/// rsl_cancel_wait has ended the wait. Since ABI 1.17.
+/// The call was cancelled with `rsl_cancel_wait`. Since ABI 1.17.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
-/// Flag of a write: the fields client and number identify the request, and the command is applied once however often it is repeated.
+/// Flag of a write: the fields `client` and `number` identify the request, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only the leader accepts the write, and the write has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
@@ -55,31 +58,31 @@ pub const RSL_WRITE_AT_LEADER: u32 = 2;
 /// other flags. Since ABI 1.16.
 pub const RSL_WRITE_KEY: u32 = 4;
 
-/// The library may create, load and destroy a second state to verify a checkpoint. If the application has no snapshot callback, no
-/// command is applied during the verification.
+/// The library may verify a checkpoint by loading it into a temporary second state, which may share data with the first. If the application
+/// has no `snapshot` callback, no command is applied during the verification.
 pub const RSL_STATES_MAY_SHARE: u64 = 1;
-/// Like RSL_STATES_MAY_SHARE, but the states share no data, so commands are always applied while a checkpoint is verified.
+/// Like `RSL_STATES_MAY_SHARE`, but the two states share no data. Verifying a checkpoint therefore never keeps commands from being applied.
 pub const RSL_STATES_SEPARATE: u64 = 2;
 
-/// Level of a log entry: details.
+/// The diagnostic log level for debugging details.
 pub const RSL_ENTRY_DEBUG: i32 = 1;
-/// Level of a log entry: normal operation.
+/// The diagnostic log level for normal operation.
 pub const RSL_ENTRY_INFO: i32 = 2;
-/// Level of a log entry: a warning.
+/// The diagnostic log level for warnings.
 pub const RSL_ENTRY_WARNING: i32 = 3;
-/// Level of a log entry: an error.
+/// The diagnostic log level for errors.
 pub const RSL_ENTRY_ERROR: i32 = 4;
-/// Level of a log entry: an error that needs an operator.
+/// The diagnostic log level for errors that need an operator.
 pub const RSL_ENTRY_ALERT: i32 = 5;
 
 /// The replica is healthy and ready.
 pub const RSL_HEALTH_READY: i32 = 0;
-/// The replica waits for something, and a restart would not help.
+/// The replica is not ready because it is waiting for something. A restart would not help.
 pub const RSL_HEALTH_WAITS: i32 = 1;
 /// The replica has ended or is stuck, and needs a restart.
 pub const RSL_HEALTH_FAILS: i32 = 2;
 
-/// The place of a command in the history of a set. It is written DECREE.INDEX.
+/// The position of a command in the log. Its text form is `DECREE.INDEX`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct rsl_position {
@@ -116,7 +119,7 @@ pub struct rsl_command {
     pub time_us: u64,
 }
 
-/// Some bytes.
+/// A byte slice, given as a pointer and a length.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_slice {
@@ -126,15 +129,15 @@ pub struct rsl_slice {
     pub len: usize,
 }
 
-/// What all members know about a command while they apply it.
+/// Information about the command that is being applied. It is the same at all members.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_applying {
     /// sizeof(rsl_applying).
     pub struct_size: u32,
-    /// The version of the set.
+    /// The service version that the set uses.
     pub version: u32,
-    /// The place of the command in the history.
+    /// The position of the command in the log.
     pub position: rsl_position,
     /// The time of the command's batch, as in rsl_command.
     pub time_us: u64,
@@ -144,7 +147,7 @@ pub struct rsl_applying {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_note {
-    /// The key. The note replaces an earlier note with the same key.
+    /// The key under which the value is stored. The value replaces any earlier value with the same key.
     pub key: u32,
     /// The value.
     pub bytes: *const u8,
@@ -162,12 +165,13 @@ pub struct rsl_setting {
     pub value: *const c_char,
 }
 
-/// An application. A state in memory needs create, destroy, apply, load, and save or snapshot. A state on disk has commit, and also
-/// needs begin, rollback, sync, note and snapshot. Every other callback may be NULL.
+/// The callbacks and options of an application. A state in memory needs `create`, `destroy`, `apply`, `load`, and either `save` or
+/// `snapshot`. Setting `commit` declares a state on disk, which also needs `begin`, `rollback`, `sync`, `note` and `snapshot`. Every other
+/// callback may be NULL.
 ///
-/// A callback that returns a number returns 0, or the result of rsl_callback_failed. A failure of create, use_version, advance, alarm,
-/// apply, begin, commit, sync or note ends this member. Callbacks that take a const state may run concurrently with each other and with
-/// reads; all others have the state to themselves.
+/// A callback with an integer result returns 0 on success, and the result of `rsl_callback_failed` on failure. A failure of `create`,
+/// `use_version`, `advance`, `alarm`, `apply`, `begin`, `commit`, `sync` or `note` stops this member. Callbacks that take a const state may
+/// run concurrently with each other and with reads. All others have exclusive access to the state.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_application {
@@ -175,12 +179,13 @@ pub struct rsl_application {
     pub struct_size: u32,
     /// The version of this build of the service. The set switches to a higher version once all members support it.
     pub version: u32,
-    /// Passed to create, log and release.
+    /// The context pointer that is passed to the callbacks `create`, `log` and `release`.
     pub ctx: *mut c_void,
-    /// The last callback. The library calls it once each time this struct is passed to a start function, even if the start fails.
-    /// The exception is a start that returns RSL_E_ABI.
+    /// Tells the application that no further callback follows. The library calls it once each time this struct is passed to a start
+    /// function, even if the start fails. It is not called if the start returns `RSL_E_ABI`.
     pub release: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
+    /// Receives an entry of the diagnostic log, on any thread. It must return quickly, and must not call any function of a replica. If it
+    /// is NULL, entries go to standard error.
     pub log: Option<unsafe extern "C" fn(ctx: *mut c_void, level: i32, text: *const c_char)>,
     /// The lowest RSL_ENTRY level that is logged. 0 means warnings.
     pub log_level: i32,
@@ -188,17 +193,17 @@ pub struct rsl_application {
     /// before each load. For a state on disk, the callback opens the state in the existing directory that store names.
     pub create:
         Option<unsafe extern "C" fn(ctx: *mut c_void, store: *const c_char, state: *mut *mut c_void) -> i32>,
-    /// Frees a state, after all its snapshots. It may run on any thread.
+    /// Frees a state. It is called after all snapshots of that state have been freed, and may run on any thread.
     pub destroy: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. An invalid
-    /// command needs an answer that says so, because a failure ends every member.
+    /// Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. Report an
+    /// invalid command in the answer, and do not return a failure, which would stop every member.
     pub apply: Option<
         unsafe extern "C" fn(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32,
     >,
     /// Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
     pub save: Option<unsafe extern "C" fn(state: *const c_void, into: *mut rsl_output) -> i32>,
-    /// Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep
-    /// its rsl_note values unchanged.
+    /// Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep the values
+    /// that it stores for the library (see `rsl_note`).
     pub load: Option<unsafe extern "C" fn(state: *mut c_void, from: *mut rsl_input) -> i32>,
     /// Creates a snapshot of the current state, which another thread saves while further commands are applied.
     pub snapshot: Option<unsafe extern "C" fn(state: *const c_void, snapshot: *mut *mut c_void) -> i32>,
@@ -206,7 +211,7 @@ pub struct rsl_application {
     pub save_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void, into: *mut rsl_output) -> i32>,
     /// Frees a snapshot, on any thread.
     pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
-    /// Receives the version of the set: after a load, and before each batch of commands.
+    /// Receives the service version that the set uses. It is called after a load, and before each batch of commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
     /// Receives the time of the set, which applies to the commands that follow. For a state in memory, setting this callback enables
     /// timekeeping.
@@ -214,23 +219,24 @@ pub struct rsl_application {
     /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
     /// calls this after each batch.
     pub alarm: Option<unsafe extern "C" fn(state: *mut c_void, time_us: *mut u64) -> i32>,
-    /// Sets a hash of the state, which the members compare. If the callback fails, this digest is skipped.
+    /// Sets `*digest` to a hash of the state, which the members compare. If the callback fails, this digest is skipped.
     pub digest: Option<unsafe extern "C" fn(state: *const c_void, digest: *mut u64) -> i32>,
     /// Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
     pub begin: Option<unsafe extern "C" fn(state: *mut c_void) -> i32>,
-    /// Stores these rsl_note values in the transaction, and commits the transaction. The transaction need not be durable, but a
-    /// crash keeps or loses it as a whole.
+    /// Stores `notes`, the library's own key-value pairs, in the transaction, and commits the transaction. The commit need not be durable,
+    /// but must be atomic even in a crash.
     pub commit: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Rolls the transaction back, after commit or another callback in the transaction has failed.
     pub rollback: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Stores these rsl_note values, if any, and makes the whole state durable.
+    /// Stores `notes`, the library's own key-value pairs, if there are any. Then makes the whole state durable.
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
-    /// Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
+    /// Looks up the value that `commit` or `sync` has stored for the library under `key`, and writes it to `into`. Writes nothing if the
+    /// key is absent. A stored value is never empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
     /// An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0 disables that verification for a
     /// state in memory. Since ABI 1.15.
     pub states: u64,
-    /// Identifies the digest algorithm, if a state helper of the C++ or .NET binding computes the digest. Otherwise it is 0. Since ABI
+    /// Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application. Otherwise it is 0. Since ABI
     /// 1.18.
     pub digest_scheme: u32,
     /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
@@ -257,7 +263,7 @@ pub struct rsl_write {
     pub number: u64,
     /// How long the write waits for a leader and for the answer. 0 means 30 s.
     pub timeout_ms: u32,
-    /// The version of the set that the command needs.
+    /// The service version that the set must have reached for this command.
     pub required_version: u32,
     /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
     pub key: rsl_slice,
@@ -273,23 +279,23 @@ pub struct rsl_outcome {
     pub code: i32,
     /// 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
     pub is_not_executed: i32,
-    /// Why the call has failed. After a successful checkpoint, the path of its file.
+    /// The error message if the call has failed, or the path of the checkpoint file if the call has taken a checkpoint.
     pub text: *const c_char,
     /// The answer to a write.
     pub answer: *const u8,
     /// The length of the answer in bytes.
     pub answer_len: usize,
-    /// The commands of a stream.
+    /// The applied commands that a call has read from the command stream.
     pub commands: *const rsl_command,
     /// The number of commands.
     pub command_count: usize,
     /// The position from which to continue streaming commands. It is set after a read or a stream call.
     pub position: rsl_position,
-    /// With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
+    /// If the outcome is `RSL_OUTCOME_FORGOTTEN`, the client's next request number must be greater than this value.
     pub number: u64,
     /// The id of the leader, or an empty string. It is set after a failed write or a change of the leader.
     pub leader: *const c_char,
-    /// Where clients reach the leader, or an empty text.
+    /// The address at which clients reach the leader, or an empty string.
     pub leader_address: *const c_char,
     /// The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that has no encoded form
     /// has NULL for its bytes. Since ABI 1.16.
@@ -309,7 +315,7 @@ pub struct rsl_outcome {
 pub struct rsl_replica_progress {
     /// sizeof(rsl_replica_progress).
     pub struct_size: u32,
-    /// The version of the set, as far as this member has applied the log.
+    /// The service version that the set uses, as of the last log entry that this member has applied.
     pub version: u32,
     /// 1 if this member leads the set.
     pub is_leader: i32,
@@ -341,17 +347,17 @@ pub struct rsl_replica_member {
 pub struct rsl_restore {
     /// sizeof(rsl_restore).
     pub struct_size: u32,
-    /// The file of the backup.
+    /// The path of the backup file.
     pub backup: *const c_char,
-    /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. It is the same for all
-    /// members.
+    /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. The text must be the same
+    /// for all members.
     pub token: *const c_char,
-    /// NULL, or the directory of a member of the old set. The commands that its logs hold after the backup are restored too.
+    /// NULL, or a member directory of the set that the backup was taken from. Commands in that directory's logs that are newer than the
+    /// backup are restored too.
     pub logs: *const c_char,
-    /// If the field logs is set: only commands before this position are restored. A decree of 0 means no limit.
+    /// If the field `logs` is set: only commands before this position are restored. A decree of 0 means no limit.
     pub until_position: rsl_position,
-    /// If the field logs is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no
-    /// limit.
+    /// If the field `logs` is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no limit.
     pub until_time_us: u64,
 }
 

@@ -1,6 +1,7 @@
 //! The calls that only wait or read, and can therefore be cancelled.
 //!
-//! A wait is named by a number that is never used again. So a cancellation needs no handle, and is harmless however late it comes.
+//! Each such call is identified by a number that is never used again. So a cancellation needs no handle, and is harmless however late it
+//! comes.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use super::RSL_OUTCOME_CANCELLED;
 use super::caller::Outcome;
 use super::replica::check_process;
 
-/// The pending calls that can be cancelled, by their numbers. Dropping a call's sender cancels the call.
+/// The pending calls that can be cancelled. The id of each call maps to the sender of a channel. Dropping the sender cancels the call.
 struct Open {
     last: u64,
     waits: BTreeMap<u64, oneshot::Sender<()>>,
@@ -24,7 +25,7 @@ struct Open {
 static OPEN: Mutex<Open> = Mutex::new(Open { last: 0, waits: BTreeMap::new() });
 
 thread_local! {
-    /// See [`rsl_last_wait`].
+    /// The id of this thread's last asynchronous call, or 0 if that call cannot be cancelled. See [`rsl_last_wait`].
     pub(super) static LAST_WAIT: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -34,7 +35,7 @@ fn close(number: u64) {
     drop(sender);
 }
 
-/// A call that can be cancelled. Its number is valid until the wait is dropped.
+/// A pending call that can be cancelled. `number` identifies the call until this value is dropped.
 pub(super) struct Wait {
     pub(super) number: u64,
     cancelled: oneshot::Receiver<()>,
@@ -78,15 +79,15 @@ impl Wait {
 
 /// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with rsl_cancel_wait. The cancellable calls
 /// are rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. After any other asynchronous call the
-/// result is 0, because its effect cannot be undone. Since ABI 1.17.
+/// result is 0, because such a call has effects that cannot be undone. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()
 }
 
-/// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once,
-/// with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. The number 0 is
-/// ignored. So is the number of a completed call, even if its replica has been freed. Since ABI 1.17.
+/// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once, with
+/// RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. It does nothing if the number is 0
+/// or the call has already completed, even if the call's replica has been freed. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_wait(wait: u64) {
     guard!(caught, [] {

@@ -49,8 +49,8 @@ async fn portion(
 }
 
 /// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and the next position. It holds
-/// no commands if none arrives within timeout_ms. A member buffers only recent commands, and none from before it loaded its state; see the
-/// setting stream_memory. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
+/// no commands if none arrives within timeout_ms. A member buffers only recent commands (see the setting `stream_memory`), and only those
+/// that it has applied since it loaded its state. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -70,7 +70,7 @@ pub unsafe extern "C" fn rsl_replica_next(
 
 /// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume. That happens if the position is
 /// NULL, is no longer buffered by this member, or predates a recovery or a restore. Pass the position from each outcome to the next call,
-/// at any member. The field index of that position also identifies the set's history. Since ABI 1.16.
+/// at any member. The field `index` of that position also identifies the set's history. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -104,8 +104,8 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
     })
 }
 
-/// Completes when the id of the leader, as this member sees it, differs from the argument known. The outcome names the new leader. An empty
-/// id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
+/// Completes when the id of the leader, as this member sees it, differs from the argument `known`. The outcome names the new leader. An
+/// empty id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -137,8 +137,8 @@ pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_re
     }
 }
 
-/// Completes with the progress of this member, as soon as the progress differs from the argument known, or the member has ended.
-/// Since ABI 1.16.
+/// Completes with the progress of this member, as soon as the progress differs from the argument `known`, or the member has ended. Since
+/// ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

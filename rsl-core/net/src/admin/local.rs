@@ -1,4 +1,4 @@
-//! Answers tools on this machine: through a local socket, or through a named pipe on Windows.
+//! Serves requests from administration tools on this machine, through a Unix domain socket or a Windows named pipe.
 
 use std::io::{self, Read, Write as _};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::learn::{LearnSource, spawn};
 use crate::wire::admin::MAX_REQUEST;
 use crate::wire::admin::{Request, read_frame};
 
-/// The longest wait for a tool to send or take bytes.
+/// How long the server waits for an administration tool to send or read data.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of open connections. Further connections are closed at once.
 pub(super) const MAX_CONNECTIONS: usize = 16;
@@ -37,7 +37,7 @@ impl LocalServer {
         LocalServer::with_timeout(path, source, IO_TIMEOUT)
     }
 
-    /// Like [`start`](Self::start). `timeout` is the longest wait for a tool to send or take bytes.
+    /// Like [`start`](Self::start). `timeout` is the longest wait for a tool to send or read data.
     pub(super) fn with_timeout(
         path: &Path,
         source: Arc<dyn LearnSource>,

@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 
-/// How the names of our pipes begin. Hexadecimal digits follow.
+/// The prefix of the names of the administration pipes. The rest of a name consists of hexadecimal digits.
 pub(super) const PREFIX: &str = r"\\.\pipe\rsl-admin-";
-/// A valid file is shorter than this many bytes.
+/// The file that holds the pipe's name and owner is valid only if it is shorter than this many bytes.
 const LIMIT: usize = 512;
 
-/// The two lines of the file.
+/// The contents of the two-line file through which tools find the administration pipe: the pipe's name and its owner.
 #[derive(Debug)]
 pub(super) struct PipeNote {
     pub(super) pipe: String,
@@ -17,7 +17,8 @@ pub(super) struct PipeNote {
 }
 
 impl PipeNote {
-    /// Reads the file. `None` means that the file is empty or holds zeros, as after a power failure while it was written.
+    /// Reads the pipe's name and owner from `file`. `None` means that the file is empty or holds zeros, as after a power failure while it
+    /// was written.
     ///
     /// # Errors
     /// When the file cannot be read, or has another format.

@@ -1,4 +1,4 @@
-//! The local socket of Unix. Only its owner may open it, unless somebody changes its permissions.
+//! The Unix domain socket for administration requests. By default, only the owner of the socket file may connect.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -27,7 +27,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(&address)?;
-    // Nobody can connect before `listen`, so the permissions are set in time.
+    // Setting the permissions after `bind` is safe, because nobody can connect before `listen`.
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     socket.listen(16)?;
     socket.set_nonblocking(true)?;
@@ -57,7 +57,8 @@ pub(super) fn user(stream: &Stream) -> Option<u32> {
 fn is_left_over(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     if found.is_file() {
-        // If the directory was copied from Windows, the path is a regular file that names a pipe.
+        // If the member directory was copied from Windows, the socket's path holds a leftover regular file that contains the name of a
+        // pipe.
         return File::open(path).and_then(|file| PipeNote::read(&file)).is_ok_and(|note| note.is_some());
     }
     found.file_type().is_socket()

@@ -1,8 +1,8 @@
-//! The local socket of Windows: a named pipe, which tools find through the file at the socket's path.
+//! On Windows, a named pipe replaces the local administration socket. A file at the socket's path tells tools the pipe's name and owner.
 //!
-//! Any user may create a pipe under any free name. So the replica picks a random name at each start, which nobody can take beforehand.
-//! Other users can list the name, and take it after the replica has ended. So a tool trusts the file only while a replica holds the file
-//! open, and accepts only a pipe owned by the account that the file names.
+//! Any user may create a pipe under any free name. The replica therefore picks a random name at each start, so that nobody can take the
+//! name beforehand. However, other users can see that name and reuse it after the replica has ended. To guard against that, a tool trusts
+//! the file only while a replica holds the file open, and checks that the pipe has the stated owner.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
@@ -72,13 +72,13 @@ fn is_held(error: &io::Error) -> bool {
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
-    /// The file is kept open for writing, so that a tool can distinguish it from a stale or copied file.
+    /// The file that holds the pipe's name. It is kept open for writing, so that a tool can distinguish it from a stale or copied file.
     _held: File,
     stopper: Stopper,
 }
 
 impl Entrance {
-    /// Removes the file, and stops the listener.
+    /// Removes the file that holds the pipe's name, and stops the listener.
     pub(super) fn close(&self) -> io::Result<()> {
         // If the file cannot be removed, it is replaced at the next start.
         let _ = fs::remove_file(&self.path);
@@ -119,7 +119,8 @@ pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     Ok(limited(stream, timeout))
 }
 
-/// The pipe admits only the account of the service and administrators, and does not say which of them has connected.
+/// Always returns `None`, because the pipe does not report which user has connected. Only the service's account and administrators can
+/// connect.
 pub(super) const fn user(_: &Stream) -> Option<u32> {
     None
 }

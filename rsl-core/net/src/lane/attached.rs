@@ -24,11 +24,11 @@ const BUDGET: usize = 1024 * 1024;
 enum State {
     /// This end has offered the lane, and waits for the peer to reply with its lane address.
     Offered,
-    /// This end has offered the lane and has sent its greeting.
+    /// This end has offered the lane, and has sent its first handshake packet over it.
     Greeted,
-    /// This end has accepted the lane and waits for the greeting.
+    /// This end has accepted the offered lane, and waits for the peer's first handshake packet on it.
     Accepted,
-    /// This end has replied to the peer's greeting. The next packet from the peer confirms that the reply has arrived.
+    /// This end has replied to the peer's first handshake packet. The next packet from the peer confirms that the reply has arrived.
     Answered,
     /// The lane works both ways.
     Open,
@@ -36,13 +36,13 @@ enum State {
     Failed,
 }
 
-/// The lane of a connection.
+/// A lane (a faster path, such as RDMA) that is attached to a packet connection.
 #[derive(Debug)]
 pub(crate) struct Attached {
     lane: Box<dyn Lane>,
     state: State,
     greeting: Frame,
-    /// The deadline for the peer's next step of the handshake. It does not apply to an open lane.
+    /// The deadline for the peer's next step of the handshake. It is ignored once the handshake is complete.
     deadline: Instant,
     decoder: PacketDecoder,
     written: u64,
@@ -87,7 +87,7 @@ impl Attached {
         self.lane.address()
     }
 
-    /// Handles the peer's answer to a lane offer: connects to the peer's end of the lane, and sends the greeting over the lane.
+    /// Handles the peer's answer to the offer of this lane. Connects to the peer's end, and sends the first handshake packet over the lane.
     pub(crate) fn answered(&mut self, now: Instant, peer: &LaneAddress) -> io::Result<()> {
         if self.state != State::Offered {
             return Ok(());
@@ -101,12 +101,13 @@ impl Attached {
         let mut queue = SendQueue::default();
         queue.push(Packet::new(self.greeting.clone(), Instant::default(), None));
         self.write(&mut queue, &mut Vec::new())?;
-        // Never resend the greeting over TCP, where it would not show that the lane works.
+        // The greeting packet tests whether the lane works, so it must never be resent over TCP.
         self.unconfirmed.clear();
         Ok(())
     }
 
-    /// Handles the greeting of the peer. Returns false if this packet is not a greeting.
+    /// Returns whether the packet that has just arrived is the peer's greeting, which is its first packet on the lane. If so, advances the
+    /// handshake.
     fn is_greeting(&mut self) -> io::Result<bool> {
         let is_greeting = matches!(self.state, State::Greeted | State::Accepted);
         if self.state == State::Accepted {
@@ -118,7 +119,7 @@ impl Attached {
         Ok(is_greeting)
     }
 
-    /// Handles an event of the lane's source.
+    /// Handles a poll event for the lane (a faster path, such as RDMA), and marks the lane as readable and writable.
     pub(crate) fn notified(&mut self) {
         self.lane.notified();
         (self.readable, self.writable) = (true, true);
@@ -139,7 +140,7 @@ impl Attached {
         !self.is_open() && self.deadline <= now
     }
 
-    /// The received bytes of an incomplete packet.
+    /// Returns how many bytes of an incomplete packet have been received.
     pub(crate) fn buffered(&self) -> usize {
         self.decoder.buffered()
     }
@@ -199,7 +200,7 @@ impl Attached {
         while self.unconfirmed.pop_front_if(|(end, _)| *end <= confirmed).is_some() {}
     }
 
-    /// Takes the packets that may not have arrived.
+    /// Removes and returns the sent packets whose delivery has not been confirmed.
     pub(crate) fn take_unconfirmed(&mut self) -> Vec<Packet> {
         self.forget_confirmed();
         self.unconfirmed.drain(..).map(|(_, packet)| packet).collect()
@@ -209,9 +210,9 @@ impl Attached {
 /// Whether an error affects only the lane or the whole connection.
 #[derive(Debug)]
 pub(crate) enum Failed {
-    /// Only the lane has failed.
+    /// The lane (the connection's faster second path) has failed, but the connection still works.
     Lane(io::Error),
-    /// The whole connection has failed, because of a packet that arrived on the lane.
+    /// A packet that arrived on the lane (the connection's faster second path) has caused the whole connection to fail.
     Connection(Closed),
 }
 

@@ -1,5 +1,5 @@
-//! How two replicas agree on a lane (a second, faster path): an offer and an answer in status messages, then a greeting in each direction
-//! on the lane.
+//! Negotiates a lane (a second, faster path) between two replicas. They exchange an offer and an answer in status messages. Then each sends
+//! a first packet, the *greeting*, over the lane.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -17,12 +17,12 @@ use crate::trunk::NoLane;
 use crate::types::{Instant, LogLimit};
 use crate::wire::{LaneAddress, Message};
 
-/// The time that a replica waits before it offers a lane again on the same connection.
+/// How long a replica waits before it offers its peer another lane (a faster path, such as RDMA) on the same connection.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The shortest time between two offers that are accepted on a connection.
+/// The minimum time between accepting two offers of a lane (a faster path, such as RDMA) on the same connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The kind of lanes that a replica offers and accepts, if any.
+/// The kind of lane (a faster path to a peer, such as RDMA) that a replica offers and accepts, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
     kind: Option<LaneKind>,
@@ -41,7 +41,8 @@ impl Offers {
 }
 
 impl PacketService {
-    /// Handles the offers and answers that have just arrived, and offers lanes to peers that support them.
+    /// Negotiates lanes (faster paths, such as RDMA). Handles newly received lane offers and replies to this replica's offers, and then
+    /// offers lanes to peers that support them.
     pub(crate) fn exchange_lanes(&mut self, now: Instant) {
         for (id, peer) in self.reception.take_lanes() {
             let Ok(token) = usize::try_from(id.0) else { continue };
@@ -116,7 +117,8 @@ impl PacketService {
         }
     }
 
-    /// Creates the other end of a lane that a member offers. The new lane replaces any earlier lane of the connection.
+    /// Accepts a member's offer of a lane (a faster path, such as RDMA), and creates the local end. The new lane replaces any earlier lane
+    /// of the connection.
     fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let Some(inbound) = self.inbound.get_mut(token).filter(|inbound| inbound.is_member) else { return };
@@ -127,7 +129,7 @@ impl PacketService {
         connection.next_lane = now + ACCEPT_PAUSE;
         let limit = self.settings.packet_limit;
         let token = self::token(connection);
-        // The peer has closed its end of an earlier lane.
+        // A new offer means that the peer has closed its end of any earlier lane, so close this end too.
         connection.end_lane(&io::ErrorKind::ConnectionReset.into());
         let attach = |lane| {
             Attached::new(lane, Some(peer), greeting.frame.clone(), self.poller.registry(), token, limit, now)
@@ -159,14 +161,15 @@ impl PacketService {
         }
     }
 
-    /// Reports to the operator why packets go over TCP.
+    /// Logs why the packets to `address` go over the TCP connection instead of a lane (a faster path, such as RDMA).
     fn tell_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
         if let Some(left_out) = self.lanes.errors.allows(now, ()) {
             tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");
         }
     }
 
-    /// Returns the lane address to attach to `message`. Only the first status response after a peer's lane offer carries an address.
+    /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane (a faster path, such as RDMA), only the
+    /// next status response to that peer carries this address.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
         match (to, message) {
             (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
@@ -178,8 +181,9 @@ impl PacketService {
         }
     }
 
-    /// Returns the `Lanes` for a transfer from the learn port `learn`, if the packet connection to that peer has a lane. A lane that is
-    /// still in its handshake counts too, because a replica fetches the most data right after it starts.
+    /// Returns the provider of lanes (faster paths, such as RDMA) for a transfer from the peer whose learn port is `learn`. Returns `None`
+    /// unless the packet connection to that peer has a lane. A lane that is still in its handshake counts too, because a replica fetches
+    /// the most data right after it starts.
     pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;
@@ -187,7 +191,7 @@ impl PacketService {
         connection.lane.is_some().then(|| Arc::clone(lanes))
     }
 
-    /// The number of connections whose packets use a lane.
+    /// Returns the number of connections that send their packets over a lane (a faster path, such as RDMA).
     #[must_use]
     pub fn open_lanes(&self) -> usize {
         self.connections()

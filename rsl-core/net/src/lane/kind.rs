@@ -13,7 +13,7 @@ use crate::wire::Announcement;
 /// The provider of a replica's lanes (faster paths to its peers). A replica has at most one provider.
 #[derive(Debug)]
 pub(crate) enum LaneKind {
-    /// Lanes that the application provides, such as RDMA.
+    /// The application provides the lanes, which are faster paths to peers, such as RDMA.
     Given(Arc<dyn Lanes>),
     Trunks(Access),
 }
@@ -35,7 +35,8 @@ impl LaneKind {
         }
     }
 
-    /// Returns whether this connection may use a lane. Lanes are unencrypted, so a TLS connection may use only trusted lanes.
+    /// Returns whether `connection` may use this kind of lane (a faster path beside its socket). Lanes are unencrypted, so a TLS connection
+    /// may use one only if `Lanes::is_trusted` returns true.
     pub(super) fn suits(&self, connection: &Connection) -> bool {
         !connection.has_tls() || matches!(self, LaneKind::Given(lanes) if lanes.is_trusted())
     }

@@ -11,7 +11,7 @@ use crate::wire::LaneAddress;
 /// How long a call waits before it checks again whether the transfer was cancelled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A transfer as a sequence of length-prefixed pieces. An empty piece marks the end.
+/// A byte stream over a lane (a faster path, such as RDMA). The data travels in length-prefixed pieces, and an empty piece marks the end.
 #[derive(Debug)]
 pub(crate) struct LaneStream {
     lane: Box<dyn Lane>,
@@ -91,7 +91,7 @@ impl LaneStream {
         self.send(&[], check)?;
         let written = self.written;
         self.retry(check, |lane| {
-            // A lane updates `confirmed` only when it is used, so make an empty write.
+            // Write zero bytes to refresh `confirmed`, the count of delivered bytes. The lane updates that count only when it is used.
             match lane.write(&[]) {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
                 _ => {}
@@ -100,7 +100,7 @@ impl LaneStream {
         })
     }
 
-    /// Reads bytes of the transfer; 0 at its end.
+    /// Reads the next bytes of the transfer, and returns their number. Returns 0 at the end of the transfer.
     pub(crate) fn read(
         &mut self,
         buffer: &mut [u8],

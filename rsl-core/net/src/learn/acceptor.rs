@@ -27,7 +27,7 @@ use crate::tls::Session;
 use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::{LaneAddress, Message, PREFIX_SIZE, admin, learn, offered_lane};
 
-/// The pause after creating a thread has failed [HARD-19].
+/// How long the acceptor waits after it fails to create a thread [HARD-19].
 const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of waiting connections, including those of members.
 const MAX_WAITING: usize = 1024;
@@ -36,7 +36,7 @@ const MAX_WAITING: usize = 1024;
 #[derive(Debug)]
 struct Client {
     stream: TcpStream,
-    /// `None`: without TLS.
+    /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     remote: SocketAddrV4,
     since: Instant,
@@ -49,7 +49,7 @@ struct Client {
 }
 
 impl Client {
-    /// Reads the available part of the request.
+    /// Reads as much of the request as has arrived.
     fn read(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
         let mut buffer = [0; learn::MAX_REQUEST as usize];
         while self.request.is_none() {
@@ -93,7 +93,7 @@ impl Client {
     }
 }
 
-/// The accept thread.
+/// Accepts connections on the learn port, and reads their requests.
 pub(super) struct Acceptor {
     settings: LearnSettings,
     source: Arc<dyn LearnSource>,
@@ -113,7 +113,7 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Opens the learn port. With a `host`, the host's event loop waits for the sockets. Otherwise [`run`](Self::run) waits for them.
+    /// Opens the learn port. If `host` supplies a shared event loop, that loop polls the sockets. Otherwise [`run`](Self::run) polls them.
     pub(super) fn listen(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -151,7 +151,7 @@ impl Acceptor {
         Instant(0) + self.started.elapsed()
     }
 
-    /// The accept thread.
+    /// Runs the loop of the thread that accepts connections.
     pub(super) fn run(mut self) {
         while !self.shared.stopping.load(Ordering::Acquire) {
             let now = self.now();
@@ -194,7 +194,8 @@ impl Acceptor {
         let silent =
             self.clients.values().filter(|client| !is_ready(client)).map(|client| client.since).min();
         let late = silent.map(|since| since + self.settings.receive_timeout);
-        // When an answering thread ends, it wakes this thread. If a thread could not be created, this thread must retry after the pause.
+        // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it ends. If creating a thread has
+        // failed, the acceptor must retry at `serve_after`.
         let retry = self.clients.values().any(is_ready).then_some(self.serve_after);
         let retry = retry.filter(|at| *at > self.now());
         [late, retry, self.listener.deadline(), self.closed_connections.deadline()]
@@ -279,7 +280,7 @@ impl Acceptor {
         }
     }
 
-    /// Reports a connection whose request could not be read. A failed TLS handshake is an error [TLS-31].
+    /// Logs a connection whose request could not be read. A failed TLS handshake is logged at error level [TLS-31].
     fn closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
         if matches!(reason, Closed::Tls(_))
             && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
@@ -307,8 +308,8 @@ impl Acceptor {
         self.closed_connections.report(now);
     }
 
-    /// Starts threads for the complete requests, those of members first. A quarter of the threads is reserved for
-    /// members. If that is not enough, the transfer of a non-member is ended [HARD-18] [HARD-103].
+    /// Starts a thread for each fully received request, serving members first. A quarter of the threads is reserved for members. If a
+    /// member still finds no free thread, a transfer to a non-member is aborted [HARD-18] [HARD-103].
     fn serve(&mut self, now: Instant) {
         let most = self.settings.max_connections;
         while now >= self.serve_after {

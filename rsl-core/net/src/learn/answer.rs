@@ -16,7 +16,7 @@ use crate::wire::{LaneAddress, Message, admin, lane_trailer};
 /// The number of bytes that are read and sent at a time.
 const CHUNK: usize = 128 * 1024;
 
-/// What a connection asks for.
+/// A request on the learn port, from a member or from an administration tool.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one for each connection")]
 pub(super) enum Request {
@@ -32,7 +32,7 @@ struct Way<'a> {
 }
 
 impl Way<'_> {
-    /// Accepts an offered lane, if this replica has such lanes.
+    /// Accepts the lane (a faster path, such as RDMA) that the client has offered, if this replica supports that kind of lane.
     fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, patience: Duration) -> io::Result<()> {
         if self.tls.is_some() && !lanes.is_trusted() {
             return Ok(());
@@ -75,7 +75,7 @@ fn is_open(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// Answers the request of one connection, which may offer a lane.
+/// Answers the request on one connection. The client may have offered a lane (a faster path, such as RDMA) for the reply.
 pub(super) fn answer(
     stream: &TcpStream,
     mut tls: Option<&mut Session>,
@@ -111,7 +111,7 @@ pub(super) fn answer(
             (head, rest) = source.rest_of_checkpoint(header).unzip();
             Box::new(rest.or_else(|| source.checkpoint(header.decree)).into_iter())
         }
-        // No other message is a learn request [WIRE-32].
+        // The remaining message types are not valid requests on the learn port [WIRE-32].
         Message::Vote(_)
         | Message::VoteAccepted(_)
         | Message::Prepare(_)
@@ -130,8 +130,8 @@ pub(super) fn answer(
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
     for segment in segments {
-        // Notify `source` of a checkpoint transfer only if the client can resume transfers. Such a client runs this library, and can be
-        // recognized by the set identity in the request's checksum field.
+        // Notify `source` of a checkpoint transfer only if the client can resume transfers. Such a client runs this library, and puts the
+        // set's identity into the request's `checksum` field, which is otherwise zero.
         let lent = Some(message.header())
             .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
         lent.into_iter().for_each(|header| source.note_sending(header.decree, None));

@@ -23,7 +23,7 @@ use crate::wire::{
 
 /// The base time limit for an answer. The limit grows by one second for every [`MIN_RATE`] bytes received [HARD-364].
 const GRACE: Duration = Duration::from_secs(60);
-/// The minimum transfer rate, in bytes per second. Any link between replicas is much faster.
+/// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be much faster.
 const MIN_RATE: u64 = 4 * 1024;
 
 /// The first bytes with which a TLS server rejects an unencrypted request.
@@ -59,7 +59,7 @@ pub enum LearnError {
         /// The error of the system.
         error: io::Error,
     },
-    /// The request cannot be encoded in its version [HARD-13].
+    /// The request cannot be encoded in its protocol version [HARD-13].
     #[error("learn request: {0}")]
     Encode(#[from] EncodeError),
     /// The answer is not a valid message.
@@ -78,7 +78,8 @@ pub enum LearnError {
     UnexpectedAnswer(SocketAddrV4),
 }
 
-/// Cancels a transfer from another thread. Its connection or read fails at once. Clones cancel the same transfer.
+/// A handle for cancelling a transfer from another thread. Cancelling makes the transfer's connection or read fail at once. Clones of the
+/// handle cancel the same transfer.
 #[derive(Clone, Debug, Default)]
 pub struct LearnCanceller(Arc<Mutex<Cancel>>);
 
@@ -125,7 +126,7 @@ impl LearnCanceller {
 #[derive(Debug)]
 pub struct LearnStream {
     stream: Arc<TcpStream>,
-    /// `None`: without TLS.
+    /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     canceller: LearnCanceller,
     pub(super) time_limit: TransferLimit,
@@ -137,9 +138,9 @@ pub struct LearnStream {
 /// Whether the answer arrives over a `Lane`, a faster path that the client can offer to the server.
 #[derive(Debug)]
 enum Offer {
-    /// No lane is used. The field holds the bytes of the answer that were already read.
+    /// The answer arrives over the socket, not over a `Lane`. The field holds the bytes of the answer that were already read.
     None(Vec<u8>),
-    /// The client has offered a lane, and waits for the server's reply.
+    /// The client has offered a lane (a faster path, such as RDMA), and waits for the server's reply.
     Offered(Box<LaneStream>),
     Accepted(Box<LaneStream>),
 }
@@ -158,7 +159,8 @@ impl LearnStream {
         self.has_timed_out
     }
 
-    /// Returns an error if there is TLS and the certificate of the server does not name this member.
+    /// Checks that the server's TLS certificate identifies it as `member`, and returns the stream if so. Without TLS, the check always
+    /// passes.
     pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
         if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {
             return Err(LearnError::Io { server, error: not_named(member) });
@@ -173,7 +175,8 @@ impl LearnStream {
         }
     }
 
-    /// Reads the start of the reply, which shows whether the server has accepted the offered lane.
+    /// Reads the start of the reply, which shows whether the server has agreed to use the lane (a faster path, such as RDMA) that the
+    /// client offered.
     fn settle(&mut self) -> io::Result<()> {
         let mut start = [0; LANE_TRAILER];
         let mut filled = 0;
@@ -247,7 +250,7 @@ pub fn open(
     open_with(server, request, timeouts, canceller, &Tls::process())
 }
 
-/// Like [`open`], with other TLS settings than those of the process.
+/// Like [`open`], but uses the given TLS settings instead of the process-wide ones.
 ///
 /// # Errors
 /// Like [`open`].
@@ -261,7 +264,8 @@ pub fn open_with(
     open_through(server, request, timeouts, canceller, tls, None)
 }
 
-/// Like [`open_with`], but offers the server a lane from `lanes`. If the server accepts, the reply arrives over that lane.
+/// Like [`open_with`], but offers the server a lane (a faster path, such as RDMA) from `lanes`. If the server accepts, the reply arrives
+/// over that lane.
 pub fn open_through(
     server: SocketAddrV4,
     request: &Message,
@@ -335,8 +339,8 @@ pub(super) fn send(stream: &TcpStream, tls: Option<&mut Session>, mut bytes: &[u
     Ok(())
 }
 
-/// Asks a replica for its status. `query` is a StatusQuery in the version of the caller. The answer has the version
-/// of the replica and contains its member id [WIRE-34].
+/// Asks a replica for its status. `query` is a `StatusQuery` in the caller's protocol version. The answer uses the replica's protocol
+/// version and contains the replica's member id [WIRE-34].
 ///
 /// # Errors
 /// When no answer arrives within the timeouts, or the answer is not a StatusResponse.
@@ -348,7 +352,7 @@ pub fn status(
     status_announced(server, query, timeouts).map(|(response, _)| response)
 }
 
-/// Like [`status`], with the announcement of the replica. A legacy replica announces nothing [V7-1].
+/// Like [`status`], but also returns the replica's `Announcement`. A legacy replica sends none [V7-1].
 ///
 /// # Errors
 /// Like [`status`].
@@ -360,7 +364,7 @@ pub fn status_announced(
     status_with(server, query, timeouts, &Tls::process())
 }
 
-/// Like [`status_announced`], with other TLS settings than those of the process.
+/// Like [`status_announced`], but uses the given TLS settings instead of the process-wide ones.
 ///
 /// # Errors
 /// Like [`status`].
@@ -400,7 +404,7 @@ fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
-/// Sockets do not accept a timeout of zero.
+/// Raises a zero timeout to a small positive value, because sockets reject a timeout of zero.
 pub(super) fn nonzero_timeout(timeout: Duration) -> Duration {
     timeout.max(Duration::from_millis(1))
 }

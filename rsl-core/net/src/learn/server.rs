@@ -32,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct LearnSettings {
     /// The replica's own address and learn port; 0.0.0.0 means all addresses [WIRE-2].
     pub address: SocketAddrV4,
-    /// The retries for listening [WIRE-6].
+    /// How many times, and at what interval, the server tries to bind its listening socket [WIRE-6].
     pub bind_retry: BindRetry,
     /// The time limit for a complete request [WIRE-41] [HARD-102]. Legacy: m_receiveTimeoutSec.
     pub receive_timeout: Duration,
@@ -43,12 +43,12 @@ pub struct LearnSettings {
     pub max_connections: usize,
     /// The base time limit of a transfer. The limit grows by one second for every `min_rate` bytes sent [HARD-18].
     pub grace: Duration,
-    /// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
+    /// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be faster.
     pub min_rate: u64,
 }
 
 impl LearnSettings {
-    /// The legacy defaults for an address, and limits where legacy has none.
+    /// Creates settings for `address` with the legacy library's defaults, plus limits that the legacy library lacks.
     #[must_use]
     pub fn new(address: SocketAddrV4) -> LearnSettings {
         LearnSettings {
@@ -66,28 +66,28 @@ impl LearnSettings {
 /// A part of a file to send. The file is open, so that it stays readable after its removal.
 #[derive(Debug)]
 pub struct Segment {
-    /// The file. Sending moves its position.
+    /// The file to send from. Sending advances its seek position.
     pub file: File,
     /// The offset of the first byte.
     pub offset: u64,
-    /// The number of bytes, up to the end of the last committed record or of the file [HARD-61].
+    /// The number of bytes to send. The segment ends with the last committed log record, or at the end of the file [HARD-61].
     pub length: u64,
 }
 
-/// The source of the answers. The server's threads call it, several at the same time. It must ignore the member id,
-/// configuration number and ballot of a request [WIRE-33].
+/// Supplies the data with which the learn server answers requests. Several server threads may call it at the same time. An implementation
+/// must ignore the member id, configuration number and ballot of a request [WIRE-33].
 pub trait LearnSource: Send + Sync + 'static {
-    /// The encoded StatusResponse in this replica's version. `None` means no answer, while the replica relinquishes
-    /// leadership [WIRE-34].
+    /// Returns the `StatusResponse`, encoded in this replica's protocol version. While the replica relinquishes leadership, the result is
+    /// `None` and no answer is sent [WIRE-34].
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
 
-    /// Returns the log segments to send, from `decree` to the end of the last served file. The first segment is in the oldest served file
-    /// that contains `decree`, and starts at that file's last vote for `decree`. The result is empty if no served file contains `decree`
-    /// [WIRE-35].
+    /// Returns the log segments to send, from `decree` to the end of the last log file that the replica serves. They start in the oldest
+    /// served file that contains `decree`. If that file has several entries for `decree`, they start at the last one. The result is empty
+    /// if no served file contains `decree` [WIRE-35].
     fn votes(&self, decree: Decree) -> Vec<Segment>;
 
-    /// Like [`votes`](Self::votes), but each file is opened when it is reached. A long log then does not use up the
-    /// file descriptors.
+    /// Like [`votes`](Self::votes), but opens each file only when the iterator reaches it, so that a long log does not exhaust the file
+    /// descriptors.
     fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
         Box::new(self.votes(decree).into_iter())
     }
@@ -137,7 +137,7 @@ pub trait LearnSource: Send + Sync + 'static {
         self.administer(request, sender.caller, into)
     }
 
-    /// The members of the configuration with their addresses. They are served first [HARD-103].
+    /// Returns the members of the configuration with their addresses. Requests from these members are served first [HARD-103].
     fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
         Vec::new()
     }
@@ -171,11 +171,11 @@ pub struct LearnServer {
     acceptor: Accepting,
 }
 
-/// Where the acceptor runs.
+/// Whether the server accepts connections on its own thread or on an event loop.
 #[derive(Debug)]
 enum Accepting {
     Thread(Option<JoinHandle<()>>),
-    /// On an event loop. The channel closes when the acceptor has ended.
+    /// The acceptor runs on a shared event loop. The channel closes when the acceptor has ended.
     Hosted(Receiver<()>),
 }
 
@@ -205,7 +205,7 @@ pub(super) struct Shared {
     /// The number of connections that wait for a thread.
     pub(super) waiting: AtomicUsize,
     idle: Condvar,
-    /// The threads that answer and may not have ended.
+    /// The threads that were started to answer requests and may still be running.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -219,10 +219,11 @@ pub(super) struct Served {
 }
 
 impl LearnServer {
-    /// Listens and starts the accept thread. Blocks while listening is retried; setting `stop` ends the retries.
+    /// Binds the learn port and starts the accept thread. The call blocks while it retries a failed bind, and setting `stop` ends the
+    /// retries.
     ///
     /// # Errors
-    /// When the system refuses the listener or the thread.
+    /// When the listener or the thread cannot be created.
     pub fn start(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -231,7 +232,8 @@ impl LearnServer {
         LearnServer::start_at(settings, source, None, stop)
     }
 
-    /// Like [`start`](Self::start). With a `host`, its event loop accepts the connections, and its workers answer.
+    /// Like [`start`](Self::start). If `host` supplies an event loop and worker threads, the loop accepts the connections, and the workers
+    /// answer the requests.
     pub fn start_at(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -251,7 +253,7 @@ impl LearnServer {
         Ok(LearnServer { address, shared, acceptor })
     }
 
-    /// The address of the listener. It contains the actual port if the settings say 0.
+    /// Returns the address of the listener. If the configured port is 0, the result holds the port that the system has assigned.
     #[must_use]
     pub fn local_address(&self) -> SocketAddrV4 {
         self.address
@@ -274,7 +276,7 @@ impl Drop for LearnServer {
                     tracing::error!("the accept thread of the learn port panicked");
                 }
             }
-            // An error means that the acceptor has ended.
+            // Wait for the acceptor to end. That closes the channel, so an error from `recv` is expected.
             Accepting::Hosted(ended) => drop(ended.recv()),
         }
         let mut served = self.shared.served.lock();
@@ -288,7 +290,7 @@ impl Drop for LearnServer {
         let have_ended = served.is_empty();
         drop(served);
         if have_ended {
-            // A thread that panicked has already reported the panic to the source.
+            // Errors from `join` can be ignored, because a thread that panicked has already reported the panic to the `LearnSource`.
             std::mem::take(&mut *self.shared.threads.lock())
                 .into_iter()
                 .for_each(|thread| drop(thread.join()));
@@ -347,8 +349,8 @@ pub(super) fn run_answer(
     }
 }
 
-/// Runs `body` on a new thread. The thread drops its references to `source` before it drops `last`, because `source` keeps the directory
-/// locked.
+/// Runs `body` on a new thread. The thread drops `source` first and `last` afterwards. The order matters because any reference to `source`
+/// keeps the member directory locked.
 pub(crate) fn spawn(
     name: &'static str,
     source: Arc<dyn LearnSource>,
@@ -358,7 +360,7 @@ pub(crate) fn spawn(
     std::thread::Builder::new().name(name.to_owned()).spawn(reporting(name, source, body, last))
 }
 
-/// Reports a panic of `body` to the source.
+/// Wraps `body` in a closure that catches a panic and reports it to `source`.
 fn reporting(
     name: &'static str,
     source: Arc<dyn LearnSource>,

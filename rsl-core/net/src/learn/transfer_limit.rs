@@ -1,5 +1,5 @@
-//! The time limit of a transfer: a fixed time plus a minimum rate, so that a slow client cannot occupy a thread
-//! forever.
+//! The time limit of a transfer. It starts at a fixed value and grows with the bytes transferred. This enforces a minimum rate, so that a
+//! slow client cannot occupy a thread forever.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ impl TransferLimit {
         TransferLimit { started: Instant::now(), grace, rate: rate.max(1) }
     }
 
-    /// Extends the limit by `time`, which was not spent waiting for the other side.
+    /// Extends the time limit by `time`. Use this for delays that were not spent waiting for the peer.
     pub(super) const fn excuse(&mut self, time: Duration) {
         self.grace = self.grace.saturating_add(time);
     }

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use crate::types::MemberId;
 
-/// Connections are plain.
+/// A placeholder for the TLS settings in a build without TLS. All connections are unencrypted.
 #[derive(Clone, Debug, Default)]
 pub struct Tls(Arc<Mode>);
 

@@ -21,7 +21,7 @@ const RETRY: u64 = 60;
 #[derive(Debug)]
 pub(super) struct Active {
     source: CertificateSource,
-    /// A hash of the content of the source. `None` if the source could not be read.
+    /// A hash of the contents of the certificate source, or `None` if that source could not be read.
     digest: Option<Thumbprint>,
     loaded: UnixTime,
     /// Whether the last reload found no certificate for this process, so that the previous certificates are still in use.
@@ -90,8 +90,8 @@ impl Active {
         if candidates(&rules, &found).is_empty() {
             let error = no_certificate(&rules, &self.source, &found);
             tracing::error!(%error, "the earlier TLS certificates stay in use");
-            // Keep the previous certificates, but merge in the new certificates and revocation lists. They then take effect even before the
-            // certificate source is repaired.
+            // The reload found no suitable certificate for this process, so keep the previous ones. Still add the newly read certificates
+            // and revocation lists, so that they take effect before the certificate source is repaired.
             let own = &mut self.certificates.own;
             own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
             own.extend(found.own);
@@ -99,8 +99,8 @@ impl Active {
             self.certificates.lists = found.lists;
         } else {
             tracing::info!(path = %self.source.path().display(), "TLS certificates were read again");
-            // Keep the earlier revocation lists of files that are now unusable. A failed download leaves an empty file, and its name may
-            // not show that it held a list.
+            // If a file has become unusable, keep the revocation lists that were read from it earlier. Do this for any file: a failed
+            // download leaves an empty file, whose name may not show that it held a revocation list.
             found
                 .lists
                 .keep(&self.certificates.lists, |path| found.useless.iter().any(|useless| useless == path));

@@ -19,8 +19,8 @@ const MAX_ATTEMPTS: usize = 64;
 
 /// Microsoft's counterpart of the extended key usage.
 const APPLICATION_POLICIES: &str = "1.3.6.1.4.1.311.21.10";
-/// The extensions that may be critical: key identifiers, key usage, alternative names, basic and name constraints, CRL distribution points,
-/// policies (none is demanded), and purposes.
+/// The extensions that a certificate may mark as critical without being rejected: key identifiers, key usage, alternative names, basic and
+/// name constraints, CRL distribution points, policies, and purposes. No particular policy is required.
 const UNDERSTOOD: [&str; 13] = [
     "2.5.29.14",
     "2.5.29.35",
@@ -39,7 +39,7 @@ const UNDERSTOOD: [&str; 13] = [
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const ANY_PURPOSE: &str = "2.5.29.37.0";
 const CLIENT_PURPOSES: &[&str] = &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.2"];
-/// The purposes accepted for a server. They include the two kinds of server-gated cryptography.
+/// The extended key usages that are accepted in a server's certificate. They include the two identifiers for Server Gated Cryptography.
 const SERVER_PURPOSES: &[&str] =
     &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.1", "1.3.6.1.4.1.311.10.3.3", "2.16.840.1.113730.4.1"];
 
@@ -53,7 +53,7 @@ pub(super) struct Trust {
     lists: Lists,
 }
 
-/// One search for a chain.
+/// The state of one search for a certificate chain.
 struct Search<'a> {
     trust: &'a Trust,
     sent: &'a [CertificateDer<'a>],
@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks that `der` may issue the certificates below it. `path` lists them, beginning with the peer's certificate.
+    /// Checks that the certificate `der` may act as the issuer of the chain in `path`. That chain begins with the peer's certificate.
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let (issuer, is_root) = (parsed(der)?, self.trust.is_root(der));
         self.check_alone(&issuer)?;
@@ -186,8 +186,9 @@ impl<'a> Search<'a> {
                 constraints.value.ca
                     && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
             }
-            // Old roots have no basic constraints, but may still issue certificates. Many self-signed member certificates have none either,
-            // so a root whose key this process holds is accepted only if it has X.509 version 1.
+            // This issuer has no basic constraints extension. That is allowed for trusted roots, because old roots lack it. However, many
+            // self-signed member certificates lack it too. So if this process holds the issuer's private key, the issuer must be an X.509
+            // version 1 root.
             Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
             Err(_) => false,
         };

@@ -18,24 +18,25 @@ use super::{Thumbprint, TlsError};
 /// The default source of certificates. On Windows, it is the store that the legacy library uses [TLS-9].
 const DEFAULT: &str = if cfg!(windows) { "winstore:LocalMachine/MY" } else { "dir:/etc/rsl/certs" };
 const WINDOWS_STORE: &str = "winstore:";
-/// The environment variable that overrides the default source.
+/// The environment variable that overrides the default certificate source.
 const VARIABLE: &str = "RSL_TLS_CERTS";
-/// The maximum size of a file. The revocation list of a large authority has tens of megabytes.
+/// The maximum size of a certificate, key or revocation list file. It is high because the revocation list of a large authority can reach
+/// tens of megabytes.
 const MAX_FILE: u64 = 64 << 20;
-/// A file with an unknown name is searched for revocation lists up to this size.
+/// A file with an unrecognized name is searched for revocation lists only if the file is no larger than this.
 const MAX_OTHER_FILE: u64 = 1 << 20;
 const MAX_FILES: usize = 1024;
 const EXTENSIONS: [&str; 14] =
     ["pem", "crt", "cer", "cert", "ca-bundle", "der", "key", "p8", "pk8", "crl", "p7b", "p7c", "pfx", "p12"];
-/// The longest chain that is sent or followed, without its root.
+/// The maximum number of certificates in a chain that is sent or validated, not counting the root.
 pub(super) const MAX_CHAIN: usize = 8;
 
 /// Where a process finds its certificates and keys.
 ///
-/// A directory can contain PEM, DER, PKCS#7 and PKCS#12 files with the usual extensions. A key belongs to the certificate with the
-/// same public key, whatever the files are called. Self-signed certificates are trusted as issuers, in addition to the roots of
-/// the system. Keys and certificates that cannot be used are ignored with a warning. While a revocation list cannot be used, the
-/// peers that it could name are refused.
+/// A directory can contain PEM, DER, PKCS#7 and PKCS#12 files with the usual extensions. A key belongs to the certificate with the same
+/// public key, whatever the files are called. Self-signed certificates are trusted as issuers, in addition to the roots of the system. Keys
+/// and certificates that cannot be used are ignored with a warning. While a revocation list is unusable, all peers whose certificates it
+/// might revoke are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CertificateSource {
@@ -128,7 +129,7 @@ fn read_directory(directory: &Path) -> io::Result<Content> {
 
 fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
-    // Reading a pipe could take for ever.
+    // Read only regular files, because reading a pipe could block forever.
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
@@ -159,7 +160,7 @@ fn has_name_of_list(path: &Path) -> bool {
 impl FromStr for CertificateSource {
     type Err = TlsError;
 
-    /// `dir:/path`, `file:/path`, `winstore:LocalMachine/NAME`, or a path alone.
+    /// Parses a certificate source of the form `dir:/path`, `file:/path` or `winstore:LocalMachine/NAME`, or a plain path.
     fn from_str(text: &str) -> Result<CertificateSource, TlsError> {
         let path = |path: &str| -> PathBuf { path.into() };
         let after = |kind: &str| {
@@ -184,7 +185,7 @@ impl FromStr for CertificateSource {
     }
 }
 
-/// The bytes of a source at one moment.
+/// The raw contents of a `CertificateSource` at the time it was read.
 pub(super) enum Content {
     Files {
         files: Vec<File>,
@@ -226,23 +227,25 @@ impl Content {
     }
 }
 
-/// What the source contains.
+/// The certificates, keys and revocation lists that were read from a `CertificateSource`.
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
     /// Certificates with their private keys. Each chain starts with this process's certificate.
     pub(super) own: Vec<Arc<CertifiedKey>>,
     /// The self-signed certificates for which this process has no private key.
     pub(super) roots: Vec<CertificateDer<'static>>,
-    /// Self-signed certificates whose private keys are in the source. That alone does not make them trusted when a peer presents them.
+    /// Self-signed certificates whose private keys this process has. Having the key does not make such a certificate trusted when a peer
+    /// presents it.
     pub(super) own_roots: Vec<CertificateDer<'static>>,
     /// The certificates that are not self-signed. They may be the issuers of peers' certificates.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
     pub(super) lists: Lists,
     /// The files with keys or certificates that cannot be used, and why.
     pub(super) ignored: Vec<String>,
-    /// The files without any part that can be used.
+    /// The files that hold no usable certificate, key or revocation list.
     pub(super) useless: Vec<PathBuf>,
-    /// The Windows chain engine, which validates chains in place of the roots and lists above.
+    /// The Windows certificate chain engine. If set, it validates chains, and the roots and revocation lists in this struct are not used
+    /// for that.
     #[cfg(windows)]
     pub(super) engine: Option<rsl_windows_chain::Engine>,
 }
@@ -291,8 +294,8 @@ impl Found {
     }
 
     fn sort(mut self) -> Certificates {
-        // Sort valid and later-expiring certificates first. An issuer that was renewed with the same key appears twice, and the first match
-        // is sent to peers.
+        // Sort valid and later-expiring certificates first. The order matters because an issuer that was renewed with the same key has two
+        // certificates, and the first match is sent to peers.
         let now = UnixTime::now();
         self.certificates.sort_by_cached_key(|der| {
             Reverse((parse(der).is_some_and(|parsed| is_valid_at(&parsed, now)), expiry(der)))
@@ -340,8 +343,8 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
     chain
 }
 
-/// A private key that every user can read protects nothing. This is only a warning, because volumes of container platforms have such modes
-/// by default.
+/// Logs a warning if every user can read the private key file. This is not an error, because container platforms mount volumes with such
+/// permissions by default.
 fn warn_if_readable_by_all(path: &Path) {
     #[cfg(unix)]
     if let Ok(metadata) = fs::metadata(path) {

@@ -20,7 +20,7 @@ const SEQUENCE: u8 = 0x30;
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 
-/// A part of a file.
+/// One object that was decoded from a TLS file, such as a certificate or a key.
 pub(super) enum Item {
     Certificate(CertificateDer<'static>),
     Key(Arc<dyn SigningKey>),
@@ -49,18 +49,18 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
         }
         return items;
     }
-    // Key vaults hand out Base64 without the BEGIN and END lines.
+    // Also accept bare Base64, because key vaults export it without PEM's BEGIN and END lines.
     let der =
         base64(&text).filter(|der| der.first() == Some(&SEQUENCE)).map_or(Cow::Borrowed(bytes), Cow::Owned);
     objects(path, &der, Kind::Unknown)
 }
 
-/// Returns whether the file may contain a revocation list. For files without one, this check is cheaper than [`decode`].
+/// Returns whether the file may contain a revocation list. This check avoids the cost of [`decode`] for files that contain none.
 pub(super) fn has_list(bytes: &[u8]) -> bool {
     ascii(bytes).contains("-----BEGIN X509 CRL") || CertificateRevocationList::from_der(bytes).is_ok()
 }
 
-/// Whether the bytes start an object in DER form and do not complete it.
+/// Returns whether `bytes` holds a truncated DER object.
 pub(super) fn is_cut_short(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SEQUENCE) && Any::from_ber(bytes).is_err()
 }
@@ -160,7 +160,7 @@ fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
     Some(sets.into_iter().flatten().map(|(der, _)| der).collect())
 }
 
-/// The elements of a constructed value, each with its bytes.
+/// Splits a constructed ASN.1 value into its elements. Returns the raw bytes and the parsed form of each.
 fn parts(mut bytes: &[u8]) -> Option<Vec<(&[u8], Any<'_>)>> {
     let mut parts = Vec::new();
     while !bytes.is_empty() {

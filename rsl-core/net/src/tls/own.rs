@@ -12,12 +12,13 @@ use super::policy::{PeerRole, Policy, Rules};
 use super::x509::{display_name, expiry, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
 
-/// A certificate is replaced by its successor this long before it expires. The margin exceeds the interval at which the certificate is
-/// chosen again.
+/// This process switches to its next certificate this long before the current one expires. The margin is longer than the interval between
+/// certificate selections, so the switch happens in time.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// This process's certificates that match the rules, in order of preference: thumbprint A, thumbprint B, subject A, subject B. Within a
-/// subject, the certificate that expires last comes first. The result is empty if thumbprints are set and match no certificate [TLS-7].
+/// Returns this process's certificates that match `rules`, in order of preference. Thumbprint matches come before subject matches, and both
+/// follow the order of the rules. Within a subject, the certificate that expires last comes first. The result is empty if thumbprints are
+/// set and match no certificate [TLS-7].
 pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<CertifiedKey>> {
     let own = || certificates.own.iter().cloned();
     let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));
@@ -44,12 +45,12 @@ pub(super) struct Choice {
     pub(super) flaw: Option<String>,
 }
 
-/// Selects the first certificate that is acceptable both now and after [`MARGIN`], assuming that the peers also use `policy`. If there is
-/// none, selects the least flawed candidate.
+/// Selects the first certificate that the peers would accept both now and [`MARGIN`] from now, assuming that they also use `policy`. If
+/// there is none, selects the least flawed candidate.
 pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
     let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
-    // Rank by acceptance first, and by validity second. Peers that do not validate chains accept an expired certificate, which is then a
-    // better choice than a valid certificate that they reject.
+    // Rank first by whether the peers accept a certificate, and then by whether it is within its validity period. Peers that do not
+    // validate chains may accept an expired certificate, which is then a better choice than an unexpired one that they reject.
     let rank = |own: &Arc<CertifiedKey>| {
         [now, soon].map(|time| (refusal(own, policy, time).is_some(), !is_valid(own, time)))
     };

@@ -1,4 +1,4 @@
-//! PKCS#12 files, as Windows exports certificates with their keys.
+//! Reads PKCS#12 files, the format in which Windows exports certificates with their keys.
 
 use std::io;
 

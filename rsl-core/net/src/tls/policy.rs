@@ -1,4 +1,4 @@
-//! Which peers are accepted: by the thumbprint of their certificate, or by its subject and issuer [TLS-17].
+//! Decides whether to accept a peer, based on its certificate's thumbprint, or on the certificate's subject and issuer [TLS-17].
 
 use std::iter::repeat;
 
@@ -25,8 +25,8 @@ pub(super) struct SubjectRule {
     pub(super) issuers: Vec<Thumbprint>,
 }
 
-/// The rules for accepting peers. The setters of `Tls` supply two thumbprints and two subjects, called A and B. The named settings may
-/// supply more.
+/// The rules for accepting peers. The setters of `Tls` supply two thumbprints and two subjects, called A and B. `Tls::set_accepted` may
+/// supply any number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) thumbprints: Vec<Option<Thumbprint>>,
@@ -59,7 +59,7 @@ impl Rules {
     }
 }
 
-/// The rules together with the certificates that are needed to apply them.
+/// The rules for accepting peers, together with the certificates that are needed to apply those rules.
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub(super) rules: Rules,

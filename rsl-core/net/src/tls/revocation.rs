@@ -21,9 +21,10 @@ pub(super) struct List {
     path: PathBuf,
     der: Vec<u8>,
     issuer: Name,
-    /// The date and number of the list. A later list has a greater value.
+    /// The date and sequence number of the revocation list. A newer list compares greater.
     edition: (i64, Option<BigUint>),
-    /// The issuing distribution point, which limits the list to some of the issuer's certificates. `None` means that it covers all of them.
+    /// The issuing distribution point, which limits the revocation list to some of the issuer's certificates. `None` means that the list
+    /// covers all certificates of the issuer.
     scope: Option<Vec<u8>>,
     is_delta: bool,
     reasons: HashMap<BigUint, ReasonCode>,
@@ -54,7 +55,7 @@ impl List {
         })
     }
 
-    /// Whether `issuer` may sign lists, and has signed this one.
+    /// Returns whether `issuer` may sign revocation lists, and has signed this one.
     fn is_signed_by(&self, issuer: &X509Certificate<'_>) -> bool {
         if !issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign())) {
             return false;
@@ -69,7 +70,8 @@ impl List {
         self.signer.get().is_some_and(|signer| signer == key.raw)
     }
 
-    /// Returns whether this list lifts the hold that the list `earlier` has placed on the certificate `serial`.
+    /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has placed on the certificate
+    /// with this `serial` number.
     fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
         self.edition > earlier.edition
             && match self.reasons.get(serial) {
@@ -79,7 +81,7 @@ impl List {
     }
 }
 
-/// The revocation lists of a source.
+/// The revocation lists that were read from a `CertificateSource`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     pub(super) usable: Vec<Arc<List>>,

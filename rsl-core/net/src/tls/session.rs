@@ -31,7 +31,8 @@ impl Session {
         tls.resume_watching();
         let mode = tls.mode();
         let Mode::Tls { client, .. } = &*mode else { return plain_or_refused(&mode) };
-        // Use the IP address as the server name: no name is sent, and none is checked [TLS-14].
+        // Use the IP address as the server name, so that no host name is sent in the handshake. The name is not checked against the
+        // server's certificate [TLS-14].
         let name = ServerName::from(crate::address::real_ip(*server.ip()));
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))
@@ -51,7 +52,7 @@ impl Session {
         Session { connection: Box::new(connection), named: OnceCell::new() }
     }
 
-    /// Whether the certificate of the peer names this member.
+    /// Returns whether the peer's certificate lists `member` among its alternative names.
     pub(crate) fn names(&self, member: MemberId) -> bool {
         let named = || {
             let certificate = self.connection.peer_certificates().and_then(<[_]>::first);
@@ -167,8 +168,8 @@ impl Session {
     }
 }
 
-/// Allows an unencrypted connection if `mode` is `Plain`, and fails otherwise. The caller passes in the mode that it has read, because the
-/// mode could change from `Refused` to `Tls` before a second read.
+/// Allows an unencrypted connection if `mode` is `Plain`, and fails otherwise. The mode is passed in instead of being read again, because
+/// it may have changed from `Refused` to `Tls` since the caller read it.
 fn plain_or_refused(mode: &Mode) -> io::Result<Option<Session>> {
     if !matches!(mode, Mode::Plain) {
         let reason =

@@ -1,4 +1,4 @@
-//! The TLS settings, and what new connections use.
+//! Holds the TLS settings, and derives the TLS configuration for new connections from them.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use super::files::CertificateSource;
 use super::policy::{Policy, Rules, SubjectRule};
 use super::{Thumbprint, ThumbprintError};
 
-/// How often the source is read and this process's certificate is chosen.
+/// How often the certificates are reloaded and this process's own certificate is selected again.
 const REFRESH: Duration = Duration::from_secs(5);
 const WATCHER: &str = "rsl-certificates";
 
@@ -37,7 +37,7 @@ pub enum TlsError {
         /// The reason.
         error: io::Error,
     },
-    /// The text names no certificate source.
+    /// The text cannot be parsed as a `CertificateSource`.
     #[error(
         "{0:?} is no certificate source; dir:/path, file:/path or winstore:LocalMachine/NAME is expected"
     )]
@@ -62,7 +62,7 @@ pub enum TlsError {
 pub struct Accepted<'a> {
     /// The thumbprints of the accepted certificates. This process presents the first of them for which it has the private key.
     pub thumbprints: &'a [String],
-    /// The subjects that are accepted from the `issuers`.
+    /// The accepted certificate subjects. A certificate with such a subject must also be issued by one of the `issuers`.
     pub subjects: &'a [String],
     /// The thumbprints of the certificates that may issue a certificate with one of the `subjects`.
     pub issuers: &'a [String],
@@ -82,7 +82,8 @@ pub(crate) enum Mode {
     Tls {
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,
-        /// `None` if the caller supplied the rustls configurations. They then decide which peers are accepted.
+        /// The policy that decides which peers are accepted. It is `None` if the caller supplied its own rustls configurations, which then
+        /// make that decision.
         policy: Option<Arc<Policy>>,
         /// When this process's certificate expires. `None` if the caller supplied the rustls configurations.
         expires: Option<SystemTime>,
@@ -102,16 +103,16 @@ struct Switch {
     settings: Mutex<Settings>,
     checks_members: AtomicBool,
     ends_refused: AtomicBool,
-    /// Whether the watcher was stopped, so that the next connection starts it again.
+    /// Whether the thread that watches the certificates was stopped. If so, the next connection restarts that thread.
     is_paused: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Settings {
     rules: Rules,
-    /// `None` means that the source is taken from the environment.
+    /// Where certificates and keys are read from. `None` means that the environment determines the source.
     source: Option<CertificateSource>,
-    /// `None` without TLS.
+    /// The loaded certificates and the policy in use, or `None` without TLS.
     active: Option<Active>,
     /// The thread that refreshes `active`. It ends when the sender is dropped.
     watcher: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
@@ -124,13 +125,13 @@ impl Default for Tls {
 }
 
 impl Tls {
-    /// Connections without TLS, until a setter is called.
+    /// Creates settings with TLS turned off. Connections are unencrypted until a setter turns TLS on.
     #[must_use]
     pub fn plain() -> Tls {
         Tls::with(Mode::Plain)
     }
 
-    /// The settings of this process. The C, C++ and managed setters change them.
+    /// Returns the process-wide TLS settings. The setters of the C, C++ and .NET interfaces change them.
     #[must_use]
     pub fn process() -> Tls {
         static PROCESS: LazyLock<Tls> = LazyLock::new(Tls::plain);
@@ -183,20 +184,20 @@ impl Tls {
         }
     }
 
-    /// Sets whether a certificate must name the member that uses it: the alternative name `URI:rsl:member:ID`, once for each member of the
-    /// machine. Then a stolen certificate cannot be used to impersonate another member. Default false, because the certificates of legacy
-    /// members have no such names.
+    /// Sets whether a peer's certificate must contain the peer's member id, as the alternative name `URI:rsl:member:ID`. A certificate that
+    /// several members on one machine share needs one such name for each. The check keeps a stolen certificate from being used to
+    /// impersonate another member. It is off by default, because the certificates of legacy members have no such names.
     pub fn set_member_names(&self, yes: bool) {
         self.0.checks_members.store(yes, Ordering::Relaxed);
     }
 
-    /// What [`set_member_names`](Self::set_member_names) has set.
+    /// Returns whether a peer's certificate must contain its member id. See [`set_member_names`](Self::set_member_names).
     pub fn checks_members(&self) -> bool {
         self.0.checks_members.load(Ordering::Relaxed)
     }
 
-    /// Sets whether changed settings also end the open connections whose peer they would refuse [TLS-24]. By default such connections stay
-    /// open, as in the legacy library.
+    /// Sets whether a change of the TLS settings also closes open connections to peers that are no longer accepted [TLS-24]. By default
+    /// such connections stay open, as in the legacy library.
     pub fn set_end_refused(&self, yes: bool) {
         self.0.ends_refused.store(yes, Ordering::Relaxed);
     }
@@ -211,13 +212,13 @@ impl Tls {
         matches!(*self.mode(), Mode::Refused)
     }
 
-    /// Sets where certificates and keys come from, instead of `RSL_TLS_CERTS` or `/etc/rsl/certs`. If TLS is on, it is
-    /// set up anew from there.
+    /// Sets where certificates and keys come from, overriding `RSL_TLS_CERTS` and `/etc/rsl/certs`. If TLS is on, they are reloaded from
+    /// `source`.
     ///
     /// # Errors
-    /// When TLS is on and no certificate there fits. Nothing changes then.
+    /// When TLS is on and `source` has no suitable certificate. The settings then stay unchanged.
     pub fn set_source(&self, mut source: CertificateSource) -> Result<(), TlsError> {
-        // The files are read again later, when the process may have another working directory.
+        // Make the path absolute, because the working directory may change before the files are read again.
         if let CertificateSource::Directory(path) | CertificateSource::File(path) = &mut source {
             *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
         }
@@ -233,12 +234,12 @@ impl Tls {
     /// Accepts peers whose certificate has one of two thumbprints, and presents the first of these certificates for which this process has
     /// the key [TLS-7] [TLS-11]. Passing `None` for both turns TLS off, unless subjects are set [TLS-4].
     ///
-    /// `validate_chain`: the certificate must also lead to a trusted root and be valid now. `check_revocation`: it must
-    /// not be on a revocation list.
+    /// With `validate_chain`, a peer's certificate must also chain to a trusted root and be valid now. With `check_revocation`, it must not
+    /// be on a revocation list.
     ///
     /// # Errors
-    /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay in force; if there were
-    /// none, every connection is refused until a call succeeds [DEC-7].
+    /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay in force; if there were none,
+    /// every connection is refused until a call succeeds [DEC-7].
     pub fn set_thumbprints(
         &self,
         a: Option<&str>,
@@ -313,8 +314,8 @@ impl Tls {
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Applies the rules that `new` returns. On failure, working TLS settings stay in force; if there are none, all connections are
-    /// refused. `turns_off` allows a switch from that refusing mode to unencrypted connections.
+    /// Applies the TLS rules that `new` returns. On failure, the previous TLS settings stay in force. If there are no working settings, all
+    /// connections are refused. While connections are refused, `turns_off` allows this call to turn TLS off.
     fn change(
         &self,
         turns_off: bool,
@@ -361,7 +362,7 @@ impl Tls {
         Ok(())
     }
 
-    /// Updates the certificates if their source has changed, or their validity has begun or ended [TLS-37].
+    /// Updates the certificates if their `CertificateSource` has changed, or if a certificate has become valid or has expired [TLS-37].
     pub(super) fn refresh(&self, now: UnixTime) {
         let mut settings = self.0.settings.lock();
         let Some(active) = &mut settings.active else { return };
@@ -390,8 +391,8 @@ impl Tls {
         }
     }
 
-    /// Ends the thread that watches the certificates, and waits for it: for a process that unloads this library. The settings stay.
-    /// The next connection or change of the settings starts the thread again.
+    /// Stops the thread that watches the certificates, and waits for it to end. Call this before unloading the library. The settings are
+    /// kept, and the next connection or settings change starts the thread again.
     pub fn stop_watching(&self) {
         // A log callback may call this function on the watcher thread. That thread holds the settings lock, so continuing would deadlock.
         if thread::current().name() == Some(WATCHER) {
@@ -415,7 +416,8 @@ impl Tls {
     }
 }
 
-/// Parses a subject and its list of issuers. `has_thumbprints` says that peers can be accepted without this rule.
+/// Parses a subject and its list of issuers. `has_thumbprints` means that peers can also be accepted by thumbprint. In that case, a
+/// malformed issuer is logged and skipped instead of causing an error.
 fn subject_rule(subject: &str, list: &str, has_thumbprints: bool) -> Result<SubjectRule, ThumbprintError> {
     let mut issuers = Vec::new();
     for entry in list.split(';') {

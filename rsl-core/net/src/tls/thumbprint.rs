@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use ring::digest;
 
-/// The hash of a certificate: SHA-1 as the legacy library has it, or SHA-256 [TLS-6] [TLS-33].
+/// The hash of a certificate. It is either SHA-1, which the legacy library uses, or SHA-256 [TLS-6] [TLS-33].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Thumbprint {
-    /// 40 hexadecimal digits.
+    /// A SHA-1 hash, which is written as 40 hexadecimal digits.
     Sha1([u8; 20]),
-    /// 64 hexadecimal digits.
+    /// A SHA-256 hash, which is written as 64 hexadecimal digits.
     Sha256([u8; 32]),
 }
 
@@ -30,7 +30,7 @@ pub enum ThumbprintError {
         /// The position of the character, counted from 1.
         position: usize,
     },
-    /// The number of digits fits no hash.
+    /// The number of digits matches neither a SHA-1 nor a SHA-256 hash.
     #[error("thumbprint {text:?} has {count} digits; 40 (SHA-1) or 64 (SHA-256) are needed")]
     Length {
         /// The thumbprint.
@@ -123,7 +123,7 @@ impl FromStr for Thumbprint {
     }
 }
 
-/// `is_skipped` gets the offset of each character, and the character.
+/// Parses a thumbprint from hexadecimal text. Characters for which `is_skipped(offset, character)` returns true are ignored.
 fn read(text: &str, is_skipped: impl Fn(usize, char) -> bool) -> Result<Thumbprint, ThumbprintError> {
     let mut digits = Vec::with_capacity(64);
     for (position, (_, character)) in

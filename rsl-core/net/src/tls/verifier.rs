@@ -17,7 +17,7 @@ use super::policy::{PeerRole, Policy};
 use super::x509::parse;
 use crate::types::{Instant, LogLimit};
 
-/// Asks the policy about every peer, client or server.
+/// A certificate verifier that checks both clients and servers against the `Policy`.
 #[derive(Debug)]
 struct Verifier {
     policy: Arc<Policy>,
@@ -124,8 +124,8 @@ impl ClientCertVerifier for Verifier {
     signatures!();
 }
 
-/// The algorithms of ring. Unlike aws-lc, which rustls recommends, ring builds for every platform of this library with a C compiler alone.
-/// It has no post-quantum key exchange; legacy peers have none either.
+/// Returns the cryptography provider that is based on `ring`. Although rustls recommends `aws-lc`, only `ring` builds on all platforms of
+/// this library with just a C compiler. It lacks post-quantum key exchange, but so do legacy peers.
 #[expect(deprecated, reason = "deprecated for its lack of post-quantum algorithms alone")]
 fn provider() -> CryptoProvider {
     ring::default_provider()

@@ -1,5 +1,5 @@
-//! Certificates and keys in the stores of Windows, and its chain engine. Keys stay in the store, so even non-exportable keys can sign
-//! handshakes.
+//! Reads certificates from the Windows certificate stores, and validates chains with the Windows chain engine. Private keys stay in the
+//! store, so even non-exportable keys can sign handshakes.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const DOWNLOAD: Duration = Duration::from_secs(2);
 pub(super) struct Store(Vec<CertContext>);
 
 impl Store {
-    /// Reads `LocalMachine/NAME` or `CurrentUser/NAME`.
+    /// Reads the Windows certificate store `store`, which is given as `LocalMachine/NAME` or `CurrentUser/NAME`.
     pub(super) fn read(store: &str) -> io::Result<Store> {
         let (location, name) = match store.split_once('/') {
             Some(("LocalMachine", name)) => (CertStoreType::LocalMachine, name),
@@ -69,7 +69,7 @@ impl Store {
 #[derive(Debug)]
 pub(super) struct SystemTrust {
     engine: Engine,
-    /// The certificates without keys in the store. They complete chains, and are not trusted.
+    /// The store's certificates that have no private key. They are used to complete chains, but are not trusted themselves.
     issuers: Vec<CertificateDer<'static>>,
     unchecked: Mutex<LogLimit<Thumbprint>>,
 }

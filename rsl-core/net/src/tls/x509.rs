@@ -1,4 +1,4 @@
-//! What is read from a certificate: names, dates, and who has signed it.
+//! Reads the names, dates and signer of an X.509 certificate.
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::asn1_rs::Tag;
@@ -17,7 +17,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
-/// A distinguished name. Names are equal whatever their string types, case and spaces are, as in RFC 5280.
+/// An X.509 distinguished name. Comparisons ignore differences in string type, case and spacing, as in RFC 5280.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Name(Vec<(Vec<u8>, Vec<u8>)>);
 
@@ -105,8 +105,8 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     Name::new(certificate.subject()) == Name::new(certificate.issuer())
 }
 
-/// Whether the certificate is a root. Equal subject and issuer are not enough: an authority that changes its key signs the new key with the
-/// old key, under the same name.
+/// Returns whether the certificate is self-signed, and thus a root. Equal subject and issuer names do not prove that: an authority that
+/// changes its key signs its new certificate with the old key, under the same name.
 pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
     // A failed verification is inconclusive for RSA-PSS and unusual RSA key sizes. The `ring` crate reports an unsupported salt or key
     // length with the same error as a wrong signature.

@@ -22,7 +22,7 @@ const READS: usize = 16;
 /// The largest buffer capacity that is kept after a write.
 const KEPT_BUFFER: usize = 1024 * 1024;
 
-/// Moves frames between a socket and the table.
+/// Moves frames between a trunk's socket and the buffers in the shared `Table`.
 pub(super) struct Carrier {
     trunks: Arc<Trunks>,
     id: TrunkId,
@@ -40,7 +40,7 @@ pub(super) struct Carrier {
 }
 
 impl Carrier {
-    /// Creates the carrier of a trunk. `received` holds the bytes that were already read from the socket.
+    /// Creates the `Carrier` that reads and writes a trunk's socket. `received` holds the bytes that were already read from the socket.
     pub(super) fn new(
         trunks: Arc<Trunks>,
         id: TrunkId,
@@ -51,7 +51,8 @@ impl Carrier {
         let mut input = received.to_vec();
         input.resize(received.len() + READ_BUFFER, 0);
         let (filled, output) = (received.len(), Vec::new());
-        // The event loop drops an event that comes before it knows this client, so the carrier begins by trying both to read and to write.
+        // Assume at first that the socket is readable and writable, because the event loop drops any event that arrives before this
+        // `Carrier` is registered.
         let (readable, writable) = (true, true);
         let _not_inherited = crate::descriptors::NotInherited::new(&socket);
         Carrier {
@@ -107,7 +108,7 @@ impl Carrier {
         Ok(())
     }
 
-    /// Completes the last write, and begins the next one.
+    /// Writes the rest of `output` to the socket. If that completes, takes the trunk's next pending bytes and starts writing them.
     fn write(&mut self) -> io::Result<()> {
         if self.complete_write()? {
             self.trunks.table.lock().take_output(self.id, &mut self.output);
@@ -116,7 +117,7 @@ impl Carrier {
         Ok(())
     }
 
-    /// Returns whether the socket has taken all of `output`.
+    /// Writes the rest of `output` to the socket. Returns whether all of it has been written.
     fn complete_write(&mut self) -> io::Result<bool> {
         while self.written < self.output.len() {
             if !self.writable {

@@ -13,10 +13,11 @@ const MAGIC: &[u8; 8] = b"RSLTRUNK";
 const HEADER: usize = 20;
 /// The maximum size of a frame's payload.
 pub(super) const MOST_BYTES: usize = 64 * 1024;
-/// The length field of the frame that closes a lane.
+/// A frame with this value in its length field closes its lane (a stream on the trunk).
 const CLOSES: u32 = u32::MAX;
 
-/// Encodes the hello message that opens a trunk. `lane` is the number of a lane at the receiver.
+/// Encodes the hello message that opens a trunk. `lane` is the receiver's number for a lane, which is the stream of one pair of replicas on
+/// the trunk.
 pub(super) fn hello(lane: u64) -> Vec<u8> {
     [*MAGIC, lane.to_le_bytes()].concat()
 }
@@ -57,7 +58,7 @@ pub(super) struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Appends the header of a frame. Its `length` bytes must follow.
+    /// Appends a frame header to `out`. The caller must then append `length` bytes of payload.
     pub(super) fn put_header(out: &mut Vec<u8>, lane: u64, read: u64, length: Option<usize>) {
         assert!(length.is_none_or(|length| length <= MOST_BYTES), "the receiver refuses longer frames");
         out.put_u64_le(lane);

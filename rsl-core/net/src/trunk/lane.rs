@@ -19,7 +19,7 @@ use crate::wire::LaneAddress;
 #[derive(Debug)]
 pub(super) struct TrunkLane {
     trunks: Arc<Trunks>,
-    /// The replica's handle on its event loop.
+    /// The replica's handle to the event loop on which it runs.
     place: Place,
     /// The id of the lane. It is random, because anyone who knows it can send on the lane.
     number: u64,
@@ -93,7 +93,8 @@ impl Lane for TrunkLane {
     }
 }
 
-/// Registers only the client to notify. A lane has no socket of its own, so its events come from the event loop, not from the system.
+/// Registration only records which event-loop client to notify. A `TrunkLane` has no socket of its own, so its events come from the event
+/// loop, not from the operating system.
 impl Source for TrunkLane {
     fn register(&mut self, _: &Registry, token: Token, _: Interest) -> io::Result<()> {
         self.trunks.table.lock().set_owner(self.number, Some((self.place.clone(), token)));

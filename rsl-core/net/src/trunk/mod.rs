@@ -1,7 +1,8 @@
 //! Trunks: one TCP connection carries the packets of many replicas between two processes.
 //!
-//! With a hundred sets, the system calls for their packets take a third of the processor time. On a trunk, all packets of a round of the
-//! event loop share one system call. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the trunk.
+//! Without trunks, a process with a hundred sets spends a third of its processor time on system calls for packets. On a trunk, all packets
+//! of a round of the event loop share one system call. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the
+//! trunk.
 //!
 //! | file | job |
 //! |---|---|
@@ -55,7 +56,8 @@ impl Trunks {
         Ok(Arc::new(Trunks { id: random()?, table: Mutex::default(), replicas: AtomicUsize::new(0) }))
     }
 
-    /// Creates trunks that behave as if they belonged to a separate process with enough replicas to offer lanes.
+    /// Creates a `Trunks` that simulates a separate process with `FEWEST_REPLICAS` replicas, which is enough for it to offer trunks to its
+    /// peers.
     pub fn of_busy_process() -> io::Result<Arc<Trunks>> {
         Trunks::new().inspect(|trunks| trunks.replicas.store(FEWEST_REPLICAS, Ordering::Relaxed))
     }
@@ -79,7 +81,7 @@ fn random() -> io::Result<u64> {
 #[derive(Debug)]
 pub(super) struct Access {
     trunks: Arc<Trunks>,
-    /// The replica's handle on its event loop.
+    /// The replica's handle to the event loop on which it runs.
     place: Place,
 }
 
@@ -103,7 +105,8 @@ impl Access {
     /// Turns an accepted connection into a trunk. `socket` must not be registered with a poller. `received` holds the bytes already read.
     ///
     /// # Errors
-    /// When `received` does not name a lane that waits for a trunk. Only the member that has offered the lane knows its number.
+    /// When `received` does not hold the number of a lane (a stream between two replicas) that waits for a trunk. This keeps strangers out,
+    /// because only the member that has offered the lane knows that number.
     pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
         let (lane, rest) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
         let mut table = self.trunks.table.lock();

@@ -14,13 +14,14 @@ use crate::threads::event_loop::Place;
 /// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It roughly matches the largest size of
 /// socket buffers [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// The maximum number of bytes that one lane may add to a single write of its trunk. This limits how long the lane delays other lanes.
+/// The maximum number of bytes that one lane (the stream of one pair of replicas) may add to a single write on its trunk. This limits how
+/// long the lane delays other lanes.
 pub(super) const SHARE: usize = 256 * 1024;
-/// The largest capacity that the empty buffer of a lane keeps.
+/// The maximum capacity that a lane's buffer keeps once it is empty. A lane is the stream of one pair of replicas on a trunk.
 const KEPT_BUFFER: usize = 16 * 1024;
 
-/// The reason why a lane on a trunk cannot be used. These errors are not logged as warnings, because a closed trunk is reported once for
-/// all its lanes.
+/// Why a lane (the stream of one pair of replicas on a trunk) cannot be used. These errors are not logged as warnings, because a closed
+/// trunk is reported once for all its lanes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -42,7 +43,7 @@ impl From<NoLane> for io::Error {
     }
 }
 
-/// The remote process of a trunk, with the local and remote IP address. Connections share a trunk only if their routes are equal, so that a
+/// Identifies a trunk's remote process, and its local and remote IP addresses. Connections share a trunk only if all three match, so that a
 /// trunk never moves a set's traffic to a different network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
@@ -73,18 +74,18 @@ pub(super) struct Table {
 struct Trunk {
     /// The event-loop handle of the `Carrier` that owns the trunk's socket.
     place: Place,
-    /// `None` if the other process opened the trunk.
+    /// The remote process and the IP addresses of this trunk, or `None` if the remote process opened the trunk.
     route: Option<Route>,
     /// The encoded frames that wait to be written to the trunk's socket.
     out: Vec<u8>,
     /// The number of times that the `Carrier` has taken the buffer `out` for writing.
     round: u64,
-    /// The lanes that must wait, because they have already added `SHARE` bytes to `out`.
+    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of `SHARE` bytes to `out`.
     blocked: Vec<u64>,
     lanes: usize,
 }
 
-/// One end of a lane.
+/// One end of a lane, which is the stream of one pair of replicas on a trunk.
 #[derive(Debug, Default)]
 struct End {
     /// The event-loop client to notify when this end becomes readable or writable.
@@ -102,7 +103,8 @@ struct End {
     /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
     written: u64,
     confirmed: u64,
-    /// The pair `(round, bytes)`: this lane last wrote during that `Trunk::round`, and added that many bytes in that round.
+    /// Tracks this lane's quota as `(round, bytes)`. `round` is the value of `Trunk::round` at the lane's last write. `bytes` is how much
+    /// the lane added to the trunk's output during that round.
     share: (u64, usize),
 }
 
@@ -143,7 +145,7 @@ impl End {
 }
 
 impl Table {
-    /// Creates the local end of a lane, which is not connected yet.
+    /// Creates the unconnected local end of a lane, which is the stream of one pair of replicas on a trunk.
     pub(super) fn add_end(&mut self, lane: u64) {
         self.ends.insert(lane, End::default());
     }
@@ -184,7 +186,7 @@ impl Table {
         }
     }
 
-    /// See [`Lane::write`](super::Lane::write).
+    /// Queues bytes from `buffers` for sending on `lane`, and returns their number. See [`Lane::write`](super::Lane::write).
     pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
@@ -210,7 +212,7 @@ impl Table {
         Ok(length)
     }
 
-    /// See [`Lane::read`](super::Lane::read).
+    /// Reads received bytes of `lane` into `buffer`, and returns their number. See [`Lane::read`](super::Lane::read).
     pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).ok_or(NoLane::Ended)?;
         if end.inbox.is_empty() {
@@ -220,8 +222,8 @@ impl Table {
         }
         let count = end.inbox.read(buffer)?;
         end.read += count as u64;
-        // Window updates normally travel with outgoing data. Send an empty frame as an update only when the unreported bytes reach a
-        // quarter of the window.
+        // For flow control, outgoing frames tell the peer how many bytes were read here. Send an empty frame just for that purpose only
+        // when the unreported bytes reach a quarter of the window.
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
@@ -230,7 +232,7 @@ impl Table {
         Ok(count)
     }
 
-    /// See [`Lane::confirmed`](super::Lane::confirmed).
+    /// Returns how many of the bytes written to `lane` the remote end has read. See [`Lane::confirmed`](super::Lane::confirmed).
     pub(super) fn confirmed(&self, lane: u64) -> u64 {
         self.ends.get(&lane).map_or(0, |end| end.confirmed)
     }
@@ -256,7 +258,7 @@ impl Table {
         trunk.blocked.drain(..).filter_map(|lane| self.ends.get(&lane)).for_each(End::notify);
     }
 
-    /// Passes the complete frames of `input` to their lanes, and returns their size.
+    /// Passes the complete frames of `input` to their lanes, and returns the number of bytes consumed.
     ///
     /// # Errors
     /// When the bytes are not valid frames.
@@ -280,7 +282,7 @@ impl Table {
         is_unused
     }
 
-    /// Removes a trunk and ends its lanes. Returns how many there were.
+    /// Removes a trunk and closes its lanes, which are the streams that it carries. Returns the number of those lanes.
     pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
         self.ends.values_mut().filter(|end| end.trunk == Some(id)).for_each(End::end);
         self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)

@@ -1,7 +1,7 @@
 //! Decides which sources a replica asks for a copy of the state, and for how long [XFER-52].
 //!
-//! A keep-alive shows that a source runs, but its application may be slow or may hang, and the receiver cannot tell which. So the receiver
-//! keeps a source that only sends keep-alives, asks the next source in parallel, and takes the copy that arrives first.
+//! If a source sends only keep-alives, the receiver cannot tell whether the source's application is slow or hangs. So the receiver keeps
+//! waiting for that source, asks the next source in parallel, and takes the copy that arrives first.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,18 +11,21 @@ use crate::engine::Limits;
 use crate::files::Watch;
 use crate::types::Instant;
 
-/// The pause between two rounds over the sources.
+/// A replica that needs a copy of the state asks its sources in passes. This is the minimum time between the starts of two passes.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
+/// How long to wait for a copy of the state from a source that runs an earlier release. Such a source sends no keep-alives while its
+/// application prepares the copy.
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
-/// If a source sends only keep-alives for this long, the primary must also supply a copy, even if that pauses its execution.
+/// How long a replica that needs a copy of the state waits for a source that sends only keep-alives. After that, the primary must also
+/// supply a copy, even if the primary has to pause execution.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 
-/// The attempts to copy one state from sources of the type `S`.
+/// Tracks a replica's attempts to fetch a copy of the application's state. A value of type `S` identifies a source of the copy.
 #[derive(Debug)]
 pub struct Attempts<S> {
     timeout: Duration,
-    /// The sources that are still to be asked in this round, and the earliest time for the next round.
+    /// `round` holds the sources that have not been asked yet in the current pass over all sources. `next_round` is the earliest time at
+    /// which the next pass may start.
     round: VecDeque<S>,
     next_round: Instant,
     /// The sources that have stalled, the most recent last.
@@ -40,7 +43,7 @@ struct Attempt<S> {
     /// The bytes received so far, and when the last of them arrived.
     arrived: u64,
     heard_at: Instant,
-    /// The progress of the copy, in the unit of `Watch::steps`.
+    /// How much of the copy has arrived, in units of 16 KiB. See `Watch::steps`.
     steps: u64,
     /// The start of the current period of uninterrupted progress.
     moves_since: Instant,
@@ -56,14 +59,14 @@ impl<S: Copy + PartialEq> Attempts<S> {
         Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
     }
 
-    /// Returns the time since any attempt last made progress.
+    /// Returns the time since any attempt to copy the state last made progress.
     #[must_use]
     pub fn standstill(&self, now: Instant) -> Duration {
         now.since(self.moved_at.unwrap_or(now))
     }
 
-    /// Cancels useless attempts, and may begin a new one. The driver calls this often, and reports received bytes to each [`Watch`].
-    /// `sources` returns the sources for a new round, the best first.
+    /// Cancels the attempts to copy the state that are no longer useful, and may start a new attempt. The caller must call this often, and
+    /// report received bytes to each attempt's [`Watch`]. Once all sources have been tried, `sources` supplies a new list, best first.
     pub fn poll(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
         self.note_progress(now);
         self.give_up_silent(now);
@@ -106,13 +109,15 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// Updates each attempt's progress. Once an attempt has made steady progress for a whole timeout, all attempts that are behind it are
-    /// cancelled. Requiring steady progress keeps a trickling source from cancelling an attempt that is catching up.
+    /// Updates the progress of each attempt to copy the state. Once an attempt has made steady progress for a whole timeout, the attempts
+    /// that are behind it are cancelled. The progress must be steady, so that a nearly stalled attempt cannot displace one that is catching
+    /// up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
         for attempt in &mut self.running {
             let (watch, steps) = (&attempt.watch, attempt.watch.steps());
-            // A receiver that is busy with its own disk does not read, so its source does not count as silent.
+            // The receiver does not read from the source while it is busy with its own disk. Do not count that time as silence from the
+            // source.
             if watch.arrived() > attempt.arrived || watch.is_busy() {
                 (attempt.arrived, attempt.heard_at) = (watch.arrived(), now);
             }
@@ -121,7 +126,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
             if steps > attempt.steps || watch.is_busy() {
                 attempt.is_alone_until = now + self.timeout;
-                // Require some bytes of the state, because `is_busy` is also true while the receiver reads a refusal.
+                // Count this as progress only if part of the state has arrived, because `is_busy` is also true while the receiver reads a
+                // reply that refuses the copy.
                 if steps > 0 {
                     *moved_at = now;
                 }
@@ -138,8 +144,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// Removes the oldest entries of `stalled` that are no longer among the `present` sources. A few such entries are kept, because a
-    /// replica becomes a source again when it repeats its invitation.
+    /// Removes the oldest entries of `stalled` that are not among the current sources in `present`. A few such entries are kept, because a
+    /// former source becomes a source again if it invites this replica again.
     fn forget_former(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);
@@ -150,8 +156,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
         });
     }
 
-    /// Cancels the attempts that have timed out. A source that sends no keep-alives may run an earlier release, so the oldest attempt on
-    /// that source gets a longer timeout. The source is retried meanwhile, in case the oldest connection is dead.
+    /// Cancels the attempts to copy the state that have timed out. A silent source may run an earlier release, which sends no keep-alives,
+    /// so the oldest attempt on that source gets a longer timeout. Meanwhile, new attempts on the same source are made, in case the oldest
+    /// attempt's connection is dead.
     fn give_up_silent(&mut self, now: Instant) {
         for (at, attempt) in self.running.iter().enumerate() {
             let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);

@@ -1,4 +1,4 @@
-//! Gives the application its decrees and notifications.
+//! Delivers committed log entries and notifications to the application.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Vote;
 
-/// Committed votes that are only on disk are read back in portions of this many bytes [PROTO-135].
+/// Committed log entries that are no longer in memory are read from disk in chunks of this many bytes [PROTO-135].
 const READ_BACK_BYTES: u64 = 1 << 20;
 
 /// Calls the application of a node.
 #[derive(Clone, Copy)]
 pub struct Executor<'a> {
-    /// The node.
+    /// The state that the node's threads share.
     pub state: &'a NodeState,
     /// The node's application.
     pub host: &'a dyn Host,
-    /// The node's other threads.
+    /// The interface through which the executor reaches the node's other threads.
     pub driver: &'a dyn ExecutionDriver,
 }
 
@@ -30,7 +30,7 @@ pub enum Performed {
     Executed(u32, Instant),
     /// For the statistics: this many bytes were read back from the log.
     ReadBack(u64),
-    /// Another thread has to pass this to [`Executor::save_snapshot`].
+    /// The save continues in the background. Another thread must pass this value to [`Executor::save_snapshot`].
     Snapshot(Box<SnapshotSave>),
 }
 
@@ -64,7 +64,8 @@ impl Executor<'_> {
         Performed::Done
     }
 
-    /// Notifies the application under one lock, so that no serialized fast read runs between a change of role and its aborts.
+    /// Delivers all notifications while holding the callback lock. A fast read that takes the same lock therefore cannot run between a role
+    /// change and the aborts of requests that the change causes.
     pub fn deliver(&self, notifications: impl IntoIterator<Item = Notification>) {
         let _lock = self.state.callbacks.exclusive();
         for notification in notifications {

@@ -29,7 +29,8 @@ pub trait Host {
     /// Loads the state from a checkpoint. Without a checkpoint, a state in memory starts empty, and a state on disk stays as it is.
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool;
 
-    /// Executes the requests of a decree, each with the next cookie. Returns whether any request has asked for a checkpoint.
+    /// Executes the requests of one log entry, and calls `cookies` to get the cookie of each request. Returns whether any request has asked
+    /// for a checkpoint.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool;
 
     /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
@@ -56,9 +57,9 @@ pub trait Host {
     fn notify(&self, notification: Notification);
 }
 
-/// The other threads of the replica, as execution sees them.
+/// The interface through which the execution thread reaches the replica's other threads.
 pub trait ExecutionDriver {
-    /// Posts an event to the loop. An event that is not urgent may wait for the next turn.
+    /// Posts an event to the event loop. If the event is not urgent, it may wait until the loop wakes up for another reason.
     fn post(&self, event: Event, is_urgent: bool);
 
     /// Whether the start is complete, and the replica has not ended.
@@ -77,7 +78,7 @@ pub trait ExecutionDriver {
     fn wake_readers(&self) {}
 }
 
-/// The disk operations of execution.
+/// The disk operations that the execution thread needs.
 pub trait ExecutionDisk {
     /// Saves a checkpoint with `next_vote` in its header. `write` makes the application write its state. When
     /// this returns `Saved::Done`, the file is verified and durable under its final name.

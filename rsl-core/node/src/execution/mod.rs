@@ -1,4 +1,5 @@
-//! The half of a node that calls the application. It runs on another thread than the loop, so that a slow callback delays no vote.
+//! The half of a node that calls the application. It runs on a different thread from the event loop, so that a slow callback does not delay
+//! replication.
 //!
 //! [`ExecutionOrder`] chooses the next step, and an [`Executor`] performs that step.
 

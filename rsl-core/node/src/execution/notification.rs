@@ -4,14 +4,15 @@ use crate::engine::{AbortReason, Command, Fate};
 use crate::shared::{Cookie, Refused};
 use crate::types::Decree;
 
-/// A callback to the application that returns no result. Role changes, their aborts, and bootstraps are delivered in order with the
-/// decrees. The same thread runs these callbacks and the engine's queries to the application. So they overlap neither a decree nor a query
-/// [API-61].
+/// A callback to the application that returns no result.
+///
+/// Role changes, the aborts that they cause, and bootstraps are delivered in order with the decrees. One thread runs both these callbacks
+/// and the engine's queries to the application. A callback therefore never runs concurrently with a decree or a query [API-61].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// A request was aborted. If it is executed after all, that happens without its cookie.
+    /// A request was aborted. The request may still be executed later, but the application then does not get its cookie again.
     Abort(Cookie, Refused),
-    /// A membership change was aborted. If it is executed after all, that happens without its cookie.
+    /// A membership change was aborted. The change may still be executed later, but the application then does not get its cookie again.
     AbortChange(Cookie, Refused),
     /// The replica has become primary (`true`), or has stopped being primary.
     Status(bool),
@@ -44,7 +45,7 @@ impl From<Fate> for Refused {
     }
 }
 
-/// The aborts for commands that did not reach the engine.
+/// Returns the abort notifications for commands that did not reach the engine.
 pub(super) fn aborts(commands: Vec<Command>, why: Refused) -> impl Iterator<Item = Notification> {
     commands.into_iter().flat_map(move |command| match command {
         Command::Replicate(requests) => {

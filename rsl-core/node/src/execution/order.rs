@@ -8,12 +8,12 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// While the replica fetches log entries, execution holds back up to this many bytes of the newest entries.
+/// While the replica is fetching log entries, it postpones the execution of the newest ones, up to this many bytes.
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
 enum Job {
-    /// Execute the next decree. It has waited since `since`.
+    /// Execute the next decree. `since` is the time at which the decree was queued.
     Execute {
         vote: Vote,
         tokens: Vec<RequestToken>,
@@ -51,11 +51,11 @@ pub enum Step {
         /// When the decree entered the queue.
         since: Instant,
     },
-    /// A decree cannot be executed: abort its requests and its change, if they were submitted at this replica.
+    /// Give up a decree that cannot be executed. Abort its requests and its membership change, if they were submitted at this replica.
     Abandon(Vec<RequestToken>, Option<ChangeToken>),
     /// Read the votes of this range of decrees, both ends included, from the log.
     ReadBack(Decree, Decree),
-    /// Save a checkpoint. The second value is the next vote, if the queue knows it.
+    /// Save a checkpoint. The second field is the log entry that follows the checkpoint, if the queue has that entry.
     Save(SaveRequest, Option<NextVote>),
     /// Call NotifyPrimaryRecovered.
     PrimaryRecovered,
@@ -79,7 +79,7 @@ pub enum Due {
     Step(Step),
     /// The thread copies the state from another member, see [`Executor::state_request`](super::Executor::state_request).
     CopyState,
-    /// The thread wakes the callback thread, because notifications are due, and asks again.
+    /// Notifications are ready. The execution thread wakes the callback thread, and then asks the queue for work again.
     Notifications,
     /// The thread waits for a change of the queue.
     Nothing,
@@ -96,12 +96,13 @@ enum Performer {
     Loop,
 }
 
-/// The queue between the loop and the application. Jobs run in order, with two exceptions: saves come first
-/// [XFER-33] [XFER-35], and a promotion is announced before further decrees [PROTO-129].
+/// The job queue between the event loop and the application. Jobs run in order, with two exceptions. Checkpoint saves run
+/// first [XFER-33] [XFER-35]. If the replica becomes primary, the application is notified before any further decree is
+/// executed [PROTO-129].
 #[derive(Debug, Default)]
 pub struct ExecutionOrder {
     jobs: VecDeque<Job>,
-    /// Invariant: one step is performed at a time.
+    /// The thread that is performing the current step. At most one step runs at a time.
     performer: Performer,
     /// The size of the votes in `jobs`. If it exceeds the limit, further votes stay on disk [PROTO-134].
     bytes: u64,
@@ -116,8 +117,8 @@ pub struct ExecutionOrder {
     asked: Option<Decree>,
     /// Whether execution is paused until this replica's promotion to primary is announced or cancelled [PROTO-129].
     hold: bool,
-    /// Decrees are being fetched from another member, and a later decree may order a command in an earlier one to be skipped. So execution
-    /// waits for later votes of the fetch [V7-52].
+    /// True while log entries are being fetched from another member. Execution then stays behind the fetch, because a later entry may say
+    /// that a command in an earlier entry must be skipped [V7-52].
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,
@@ -129,7 +130,7 @@ pub struct ExecutionOrder {
     stopping: bool,
     /// Whether the execution thread has ended. After a panic it ends before its jobs are done.
     has_ended: bool,
-    /// The commands that were accepted too late for the engine.
+    /// The commands that the request queue accepted, but that did not reach the engine before it stopped.
     late: Vec<Command>,
     /// The notifications that are due. The callback thread takes them.
     due: Vec<Notification>,
@@ -138,7 +139,7 @@ pub struct ExecutionOrder {
     queued: u64,
     reached: u64,
     delivered: u64,
-    /// Whether the application has been told that this term's recovery is over.
+    /// Whether the application has received `PrimaryRecovered` since this replica last became primary.
     is_recovered: bool,
 }
 
@@ -194,8 +195,8 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Closes the request queue. Requests that did not reach the engine are aborted like all others, before the application is notified of the
-    /// demotion [API-80] [API-105].
+    /// Handles the loss of the primary role by closing the request queue. Requests that have not reached the engine are aborted too, before
+    /// the application is notified of the demotion [API-80] [API-105].
     fn demoted(&mut self, state: &NodeState) {
         aborts(state.request_queue.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
         self.primary = false;
@@ -209,7 +210,8 @@ impl ExecutionOrder {
         self.reads_ahead = yes;
     }
 
-    /// Aborts forwarded requests. Returns the number of the last notification, if there are any.
+    /// Queues abort notifications for forwarded requests. Returns the sequence number of the last notification, or `None` if there are no
+    /// requests.
     pub fn give_back(&mut self, writes: Vec<(Write, Fate)>) -> Option<u64> {
         let before = self.queued;
         for (write, fate) in writes {
@@ -246,7 +248,8 @@ impl ExecutionOrder {
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
             || state.service.execution_record.is_watching()
-            // The event loop must not block, and a state transfer without a snapshot blocks execution until it completes.
+            // Do not execute on the event loop while the state is being sent. A transfer without a snapshot blocks execution until the
+            // transfer ends, and the event loop must not block.
             || state.stored.sending.is_locked()
         {
             return None;
@@ -280,8 +283,8 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // The interrupted fetch may have stopped just before an entry that skips a queued command. So the queued decrees are not
-            // executed until the replica restarts.
+            // If a fetch of log entries was interrupted, the next entry might have been an instruction to skip a queued command. The queued
+            // decrees are therefore not executed until the replica restarts.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -349,8 +352,8 @@ impl ExecutionOrder {
         }
     }
 
-    /// For the callback thread: the notifications that are due, and the number of the last one for
-    /// [`delivered`](Self::delivered).
+    /// Takes the notifications that are ready for the callback thread. Also returns the sequence number of the last one, which the thread
+    /// passes to [`delivered`](Self::delivered) afterwards.
     pub fn take_due(&mut self) -> Option<(Vec<Notification>, u64)> {
         if self.has_ended {
             self.reach_all();
@@ -370,7 +373,7 @@ impl ExecutionOrder {
         self.delivered >= number
     }
 
-    /// Whether the application has received all notifications, including `PrimaryRecovered` if `is_primary`.
+    /// Whether the application has received all notifications. If `is_primary` is true, it must also have received `PrimaryRecovered`.
     #[must_use]
     pub const fn is_told(&self, is_primary: bool) -> bool {
         self.delivered == self.queued && (self.is_recovered || !is_primary)
@@ -399,8 +402,8 @@ impl ExecutionOrder {
         self.has_ended = true;
     }
 
-    /// Returns the notifications that are left after the execution thread has ended, and aborts for all requests that have not reached the
-    /// engine [PROTO-168].
+    /// Returns the notifications that remain after the execution thread has ended. Adds an `Abort` notification for each request that has
+    /// not reached the engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
         self.reach_all();
         let mut left = std::mem::take(&mut self.due);
@@ -410,7 +413,7 @@ impl ExecutionOrder {
         left
     }
 
-    /// The application has been told that the recovery of the primary is over.
+    /// Records that the application has received the `PrimaryRecovered` notification.
     pub(super) const fn recovered(&mut self) {
         self.is_recovered = self.primary;
     }
@@ -439,7 +442,7 @@ impl ExecutionOrder {
         !self.stopping && !self.is_engine_gone
     }
 
-    /// Returns true if execution cannot advance during the current save, because it has ended or a second save is queued.
+    /// Returns true if no decree can be executed during the current save, because execution has stopped or a second save is queued.
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
         !self.saves.is_empty() || !self.has_loop() || self.gap
@@ -449,7 +452,8 @@ impl ExecutionOrder {
         self.is_saving_snapshot = yes;
     }
 
-    /// Records that `decree` asked for a checkpoint. The thread then waits until `Save` or `Release` names it.
+    /// Records that the application asked for a checkpoint while executing `decree`. The execution thread then waits until the engine
+    /// replies with `Save` or `Release` for that decree.
     pub(super) const fn ask(&mut self, decree: Decree) {
         self.asked = Some(decree);
     }
@@ -505,7 +509,8 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::Execute { vote, tokens, change, since });
     }
 
-    /// Queues the notification of the promotion ahead of the waiting decrees, but after the jobs that end an earlier term.
+    /// Queues the notification that this replica has become primary. It goes ahead of the waiting decrees, but behind the jobs that end
+    /// this replica's previous term as primary.
     fn promoted(&mut self) {
         self.hold = false;
         self.primary = true;

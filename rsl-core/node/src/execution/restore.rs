@@ -27,9 +27,9 @@ pub struct Restoring<'a> {
     resumes: bool,
     resume: Option<Resume>,
     provenance: Provenance,
-    /// The hashes of the history in the identity file.
+    /// The hashes of the log history, each with its decree, as read from the identity file.
     hashes: Vec<(Decree, u64)>,
-    /// The disk with the directory. `None` in a replay.
+    /// The disk that holds the member directory. `None` in an offline replay.
     disk: Option<Arc<dyn Disk>>,
 }
 
@@ -40,15 +40,15 @@ impl<'a> Restoring<'a> {
         Restoring { resumes: true, ..Restoring::for_replay(executor, directory) }
     }
 
-    /// Prepares the restore for a replay, which never continues from a state on disk.
+    /// Creates a `Restoring` for an offline replay. Such a replay never resumes from an existing state on disk.
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         let (provenance, hashes) = (Provenance::default(), Vec::new());
         Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
-    /// Returns whether the application must load the checkpoint. A state on disk may already be recent enough, and no checkpoint is loaded
-    /// while a repair is pending.
+    /// Returns whether the application must load the checkpoint. It need not if its state on disk is already recent enough, or if a repair
+    /// of the state is pending.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host, .. } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
@@ -72,8 +72,9 @@ impl<'a> Restoring<'a> {
         Ok(!self.is_under_repair(reached) && needs)
     }
 
-    /// Scans the log before the replay for entries about earlier decrees, such as recorded digests and orders to skip a command. The orders
-    /// matter if the logs were copied here without the repairs file [V7-58] [V7-53] [V7-52].
+    /// Before the replay, scans the log for entries that refer to earlier decrees, such as agreed digests and an operator's instructions to
+    /// skip a command. Skips are also stored in a separate file, but the logs may have been copied here without that
+    /// file [V7-58] [V7-53] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
@@ -83,8 +84,8 @@ impl<'a> Restoring<'a> {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
                 service.read_ahead(vote);
             });
-            // A primary only proposes records about decrees that are already committed. So a record is valid even if
-            // the entry that holds it is uncommitted.
+            // Also read the library's own records, such as agreed digests, from entries that may be uncommitted. These records are valid
+            // anyway, because a primary proposes them only for decrees that are already committed.
             let unproved = end.unproved.iter().flat_map(Vote::request_slices);
             unproved.filter_map(Kind::about_the_past).for_each(|kind| service.note_record(kind));
             service.applied.lock().agreement.begin_replay();
@@ -190,8 +191,8 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
-        // The history forks when an operator restores or recovers the set. The operator did that for this build, so commands before the
-        // last fork are not checked for unknown fields [V7-53].
+        // Do not check commands before the last fork of the history for unknown fields. A fork means that an operator restored or recovered
+        // the set, and did so in order to run this build on those commands [V7-53].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

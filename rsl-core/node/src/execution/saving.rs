@@ -1,4 +1,5 @@
-//! Saves and verifies checkpoints: between two decrees, or concurrently with execution where that cannot disturb the application.
+//! Saves and verifies checkpoints. The work runs concurrently with execution if that cannot disturb the application, and between two
+//! decrees otherwise.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -16,15 +17,16 @@ pub struct SnapshotSave {
 }
 
 enum Rest {
-    /// The state is still to be written, with this vote in its header.
+    /// The snapshot has yet to be written to the checkpoint file. The `Vote` goes into the file's header.
     Write(Snapshot, Vote, Option<Proof>),
     Prove(Draft, Proof),
-    /// The checkpoint waits for an agreed digest.
+    /// The checkpoint is written. It is published once the members have agreed on a digest.
     Publish(Draft),
 }
 
 impl Executor<'_> {
-    /// Begins a save. Fast reads may run meanwhile, but without a snapshot no decree is executed [XFER-36] [XFER-37].
+    /// Starts to save a checkpoint. Fast reads may run during the save. Decrees are executed during the save only if the application
+    /// provides a snapshot [XFER-36] [XFER-37].
     pub(super) fn save(
         &self,
         request: SaveRequest,
@@ -33,7 +35,8 @@ impl Executor<'_> {
     ) -> Performed {
         if !self.state.allows_saving() {
             self.end_save(SaveOutcome::Refused);
-            // The refusal turns saving off in the engine. If the application has re-enabled saving meanwhile, tell the engine again.
+            // `SaveOutcome::Refused` makes the engine disable checkpoints. If the application has allowed them again in the meantime,
+            // re-enable them in the engine.
             if self.state.allows_saving() {
                 self.driver.post(Event::Command(Command::AllowSaveState(true)), true);
             }
@@ -62,8 +65,9 @@ impl Executor<'_> {
         self.end_save(SaveOutcome::Failed);
     }
 
-    /// Continues a save concurrently with execution. Execution may be waiting for the save, so the driver wakes it afterwards. A save that
-    /// still waits for an agreed digest is returned, and the driver calls again after a short pause.
+    /// Continues a save concurrently with execution. The execution thread may be waiting for the save, so the driver must wake that thread
+    /// afterwards. Returns the save if it is still waiting for an agreed digest. The driver then calls this method again after a short
+    /// pause.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
         let SnapshotSave { request, rest } = save;
         let draft = match rest {
@@ -107,7 +111,8 @@ impl Executor<'_> {
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
             return Err(files.publish(draft));
         }
-        // Keep waiting only if execution can advance. If a second save blocks execution, the digest would never be reached.
+        // Keep waiting for an agreed digest only if execution can advance. If a second save blocks execution, this replica never reaches
+        // the log entry with that digest.
         let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
         if !self.state.order.lock().stands_at_save() && !is_wrong {
             return Ok(draft);
@@ -117,7 +122,8 @@ impl Executor<'_> {
         Err(Saved::Failed)
     }
 
-    /// Whether the replica is shutting down. A save that is cut short then counts as refused, because it deserves no alert.
+    /// Whether the replica is shutting down. A save that the shutdown interrupts counts as refused instead of failed, so that it raises no
+    /// alert.
     fn is_ending(&self) -> bool {
         self.state.service.is_abandoned() || !self.state.order.lock().has_loop()
     }
@@ -168,7 +174,8 @@ impl Executor<'_> {
         self.host.snapshot()
     }
 
-    /// The vote for the checkpoint's header. It must have the decree after the state [XFER-34] [PROTO-24].
+    /// Returns the log entry to store in the checkpoint's header. Its decree must directly follow the last decree in the saved
+    /// state [XFER-34] [PROTO-24].
     fn next_vote(
         &self,
         request: &SaveRequest,
@@ -194,7 +201,7 @@ impl Executor<'_> {
             .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
     }
 
-    /// Writes the state while execution waits. Returns the rest of the save, if that can run concurrently with execution.
+    /// Writes the state while execution is paused. Returns the remaining steps of the save, if they can run concurrently with execution.
     fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
         self.state.progress.set_saving(true);
         self.driver.wake_readers();
@@ -236,7 +243,8 @@ impl Executor<'_> {
         !self.state.stored.is_on() && self.state.progress.executed() < self.state.stored.skips_through()
     }
 
-    /// Has the application make its state on disk durable. The replica stops if that fails, or the state lacks an executed decree.
+    /// Asks the application to make its state on disk durable. The replica stops if that fails, or if the state is missing a decree that
+    /// was executed.
     pub(super) fn sync_store(&self) -> io::Result<StoredPosition> {
         let stored = self.host.stored_position().and_then(|said| self.state.stored.check(said));
         stored.inspect_err(|error| self.fail(format!("its state is not durable: {error}")))
@@ -255,7 +263,8 @@ impl Executor<'_> {
     }
 }
 
-/// Writes an unpublished checkpoint. `Err` is the result of a save that has already ended.
+/// Writes a checkpoint without publishing it. If there is nothing left to publish, for example after a failure, returns the final outcome
+/// of the save as `Err`.
 fn draft(
     request: &SaveRequest,
     next_vote: &Vote,

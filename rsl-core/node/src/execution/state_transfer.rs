@@ -1,6 +1,8 @@
-//! Sends and receives the copy of a state on disk. A replica whose state is older than its checkpoint executes nothing until it has the
-//! copy, but keeps following the log. So it catches up, however long the copy takes. The repair of a `Replicated` copies a state in the
-//! same way, even a state in memory.
+//! Sends and receives copies of an application state that is kept on disk.
+//!
+//! If a replica's state is older than its checkpoint, the replica executes nothing until it has received a copy. It keeps storing new log
+//! entries meanwhile, so it can catch up however long the copy takes. A `Replicated` service uses the same transfer to repair its state,
+//! even if that state is in memory.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
@@ -18,7 +20,7 @@ use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
 use crate::wire::admin::{Answer, Request};
 use crate::wire::codec::{Reader, put_ballot};
 
-/// The maximum number of bytes that are read after a state.
+/// The maximum size, in bytes, of the trailer that follows the state in a transfer.
 const LONGEST_TRAILER: u64 = 4096;
 /// If the source sent no ballot, the replica waits this long for the copy's decree to commit, and then discards the copy. Waiting forever
 /// could deadlock, because the commit may need this replica's vote.
@@ -37,14 +39,14 @@ pub struct WholeState<'a> {
     pub write: WriteState<'a>,
 }
 
-/// Who asks for a state on disk.
+/// The kind of requester that asks for a copy of a state on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipient {
-    /// A member, which needs the state after this decree or a later one.
+    /// The requester is a member. It needs a state that includes at least this decree.
     Member(Decree),
     /// Like `Member`, but the request is only a fallback: another source is already preparing a copy.
     Spare(Decree),
-    /// A backup, which also takes the list of members from the answer.
+    /// The requester is making a backup. It also reads the list of members from the reply.
     Backup,
 }
 
@@ -108,7 +110,7 @@ impl CopyPosition {
 }
 
 impl<'a> Executor<'a> {
-    /// The state for another member or a backup.
+    /// Returns the whole application state, to be sent to another member or to a backup.
     ///
     /// # Errors
     /// When this replica has no such state to give.
@@ -141,12 +143,12 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // The state is ahead of execution, but the backup records the members as of the executed decree. That is correct only if no
-            // membership change lies in between.
+            // The state is ahead of the last executed decree, but the backup stores the members as of that decree. That is correct only if
+            // no membership change lies between the two.
             //
-            // A complete log with no committed decree left to execute guarantees this: startup executes every committed change, and no
-            // entry follows an uncommitted change. A copied state may end at an uncommitted change, but that entry has no requests, and the
-            // backup omits it.
+            // No change lies there if the log is complete and all committed decrees are executed, because startup executes every committed
+            // change, and no entry ever follows an uncommitted change. A copied state may end exactly at an uncommitted change. That is
+            // harmless, because such an entry has no requests, and the backup omits it.
             let (executed, has_whole_log) =
                 (state.progress.executed(), state.stored.promised.lock().is_some());
             if state.progress.passed() > executed {
@@ -179,7 +181,8 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// The refusal for a member that must not get this replica's state. `None` if the member may get the state [V7-45] [V7-47].
+    /// Returns the refusal to send if the requesting member is not allowed to copy this replica's state. Returns `None` if the copy is
+    /// allowed [V7-45] [V7-47].
     #[must_use]
     pub fn refuse_member(self, request: &Request) -> Option<Answer> {
         let why = match request {
@@ -208,7 +211,7 @@ impl<'a> Executor<'a> {
                 send(Answer::State(decree, configuration.number, (*configuration.members).clone()))?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
-                // A backup or an earlier release does not read the ballot, and may have closed the connection.
+                // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have closed the connection.
                 let _ = promised.map(|promised| send_ballot(promised, into));
                 Ok(())
             }
@@ -249,7 +252,8 @@ impl<'a> Executor<'a> {
                 let mut file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
-                // Only a `Replicated` is sure to read the file once and in order: it can neither seek nor open the path.
+                // Only a `Replicated` application is guaranteed to read the file once and sequentially, because it cannot seek or open the
+                // file by path.
                 if let Some(traits) = self.state.service.traits.get() {
                     // Check the version in the copy itself, because the source may have been chosen before it reported its version [V7-63].
                     if saved_by(&mut file.reader)? > traits.version {
@@ -292,7 +296,7 @@ fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {
     send_state(into, |into| into.write_all(&bytes))
 }
 
-/// Reads the ballot that follows a state, if the source sends one. The state is complete without it.
+/// Reads the optional ballot that the source sends after the state. The copy is complete even if the ballot is missing.
 fn receive_ballot(stream: &mut dyn Read, watch: &Watch) -> Option<Ballot> {
     let mut bytes = Vec::new();
     watch.receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;

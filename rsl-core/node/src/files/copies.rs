@@ -21,7 +21,7 @@ const RESUME_MARKER: &str = "RSLresume";
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    /// Held during a copy that can be resumed.
+    /// Held during a resumable copy, so that only one runs at a time.
     turn: Mutex<()>,
     /// The partial copy, and whether its source has answered the last attempt.
     partial: Mutex<Option<(PartialCopy, bool)>>,
@@ -88,7 +88,7 @@ impl Files {
         let copied = match from {
             None => copy_checkpoint(&self.directory, request, &mut source),
             Some(from) => {
-                // A cancelled copy may not have ended yet.
+                // Wait for the previous copy, which may still be running although it was cancelled.
                 let _turn = self.copies.turn.lock();
                 let before = self.copies.partial.lock().take().map(|(partial, _)| partial);
                 let copied = self.directory.copy_resumably(from, request, &mut source);
@@ -144,7 +144,7 @@ impl Files {
         lent.retain(|_, (running, until)| *running > 0 || *until > now);
     }
 
-    /// The checkpoints that other members still copy.
+    /// Returns the checkpoints that must not be deleted, because other members are still copying them.
     pub(super) fn lent(&self) -> Vec<Decree> {
         let (lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
         lent.iter()

@@ -7,8 +7,8 @@ use rsl_core_storage::{
     Disk, EarlierRuns, FullJournal, Journal, LockError, SpareJournal, set_damaged_journal_aside,
 };
 
-/// Opens a journal with files of `size` bytes. A new journal takes its id from `random`. With `repairs`, a damaged journal is set aside and
-/// replaced.
+/// Opens a journal with files of `size` bytes. A new journal takes its id from `random`. If `repairs` is true, a damaged journal is set
+/// aside and replaced.
 ///
 /// # Errors
 /// When somebody else uses the directory, or the disk fails.
@@ -27,7 +27,7 @@ pub fn open_journal(
 
 /// Calls [`FullJournal::release`] in the background. If a log cannot be synced, the implementation stops that log's replica.
 pub trait Releaser {
-    /// Begins to release a file.
+    /// Starts to release a full journal file in the background, which syncs the logs that have records in the file.
     fn begin(&mut self, full: FullJournal);
 
     /// Waits until the file passed to [`begin`](Self::begin) is released, and returns it for reuse. Returns `None` if no release was

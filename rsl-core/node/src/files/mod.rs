@@ -56,15 +56,16 @@ pub struct Files {
     log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
-    /// The checkpoints that are newer than the one loaded at startup. A restart would skip them again.
+    /// The checkpoints that were skipped at startup in favour of an older one. A restart would skip them again.
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
-    /// The caller names the members at startup, so the replica can restart without a checkpoint that lists them.
+    /// True if the caller passes the list of members at startup. The replica can then restart without a checkpoint that contains the list.
     pub(crate) has_members: bool,
     /// The caller's list of members differs from the list that the directory has recorded for its first configuration [V7-54].
     pub(crate) has_other_list: bool,
-    /// A neighbouring directory whose history may be this replica's. Set only if the replica's own directory was empty at startup.
+    /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's own directory was empty at
+    /// startup.
     pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
@@ -87,13 +88,13 @@ pub struct FileSettings {
     pub member: MemberId,
     /// The longest checkpoint header that is copied [HARD-38].
     pub max_header: u64,
-    /// A larger checkpoint raises an alert; 0 disables it [PROTO-188].
+    /// An alert is raised if a checkpoint is larger than this many bytes. 0 disables the alert [PROTO-188].
     pub alert_size: u64,
-    /// An alert is raised when the free space is less than this many checkpoints; 0 disables it [PROTO-188].
+    /// An alert is raised when the free disk space would hold fewer than this many checkpoints. 0 disables the alert [PROTO-188].
     pub alert_space: u32,
     /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
     pub checkpoint_rate: u64,
-    /// When fewer bytes are free, old files are deleted before their retention ends.
+    /// The disk space to keep free, in bytes. If less is free, old files are deleted even if `retention` would keep them.
     pub reserve: u64,
 }
 
@@ -137,10 +138,10 @@ impl Checkpoints {
 pub enum Saved {
     /// The checkpoint is saved.
     Done {
-        /// Its size in bytes.
+        /// The size of the checkpoint, in bytes.
         size: u64,
     },
-    /// The application declined.
+    /// The application declined to save its state.
     Refused,
     /// The state could not be written or verified. The implementation has reported the error [HARD-361] [HARD-362].
     Failed,
@@ -154,7 +155,7 @@ pub(crate) struct Draft {
 }
 
 impl Files {
-    /// The files of a restored directory, whose current checkpoint is `checkpoint`.
+    /// Creates the `Files` for a member directory that has been read at startup. `checkpoint` is the current checkpoint.
     pub fn new(
         directory: Directory,
         index: Arc<LogIndex>,
@@ -195,23 +196,24 @@ impl Files {
         }
     }
 
-    /// Records the duration of a log write. Background work pauses accordingly.
+    /// Records the duration of a log write. Background disk work uses these durations to decide how long to pause.
     pub(crate) fn note_log_write(&self, took: Duration) {
         self.log_time.add(took);
     }
 
-    /// The pacer for a piece of background work that begins at this call.
+    /// Creates the `Pacer` that throttles a background task. Call this when the task starts.
     pub(crate) fn pacer(&self) -> Pacer {
         Pacer::new(&self.log_time, &self.timer)
     }
 
-    /// Wraps the stream of a copy, so that it frees disk space, yields to the log, and keeps to the checkpoint rate.
+    /// Wraps the stream of a checkpoint copy. The wrapper frees disk space as needed, pauses for log writes, and enforces the rate limit
+    /// for checkpoints.
     fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
         let stream = Yielding(self.making_room(stream), Some(self.pacer()));
         RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
     }
 
-    /// Prepares a copy for an application that reads it only once, in order.
+    /// Makes `copy` free its disk blocks as they are read. The application must read the copy only once, and sequentially.
     pub(crate) fn read_once(&self, copy: &mut TemporaryCheckpoint<'_>) -> io::Result<()> {
         let file = Arc::new(ReadOnce::new(copy.file(), self.pacer()));
         CheckpointReader::new(file).map(|reader| copy.reader = reader).map_err(io::Error::other)
@@ -233,7 +235,7 @@ impl Files {
         self.checkpoint.load(Ordering::SeqCst) == decree.0 || self.way_back_checkpoint() == Some(decree)
     }
 
-    /// The newest checkpoint, and what was done with checkpoints since the start.
+    /// Returns the newest checkpoint, and statistics about the checkpoints since startup.
     pub fn checkpoints(&self) -> Checkpoints {
         *self.checkpoints.lock()
     }
@@ -253,14 +255,15 @@ impl Files {
         self.directory.file(FileName::Checkpoint(decree))
     }
 
-    /// Writes the highest defunct configuration number. The number is only a hint, so a failure is only reported.
+    /// Persists the number of the highest defunct (superseded) configuration. A failed write is logged and otherwise ignored, because the
+    /// number is only a hint.
     pub fn write_defunct(&self, number: u32) {
         if let Err(error) = self.directory.write_defunct(number) {
             tracing::error!(number, %error, "cannot write the defunct configuration number");
         }
     }
 
-    /// Sets the contents of the next identity file.
+    /// Sets the contents for the next write of the identity file.
     pub(crate) fn set_identity(&self, record: DirectoryRecord) {
         *self.identity.0.lock() = Some(record);
     }
@@ -275,7 +278,7 @@ impl Files {
         self.directory.write_record(&record)
     }
 
-    /// Stores or removes the mark that this replica has lost its history and has to learn it again.
+    /// Writes or removes the on-disk marker which says that this replica has lost log entries and must fetch them again.
     pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
         self.directory.keep_return_mark(mark)
     }
@@ -285,14 +288,15 @@ impl Files {
     pub fn clean_up(&self) {
         self.find_way_back();
         let needed = if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
-        // The current checkpoint is kept explicitly, because after a rollback the newer build may have left later checkpoints.
+        // Keep the current checkpoint explicitly, because it may not be the newest. After a rollback to an older build, later checkpoints
+        // of the newer build may still exist.
         let mut kept = self.lent();
         kept.extend(self.current_checkpoint().into_iter().chain(self.way_back_checkpoint()));
         let mut pacer = self.pacer();
         for failure in
             self.directory.retain_beside(self.settings.retention, needed, &kept, &mut || pacer.pause())
         {
-            // Two clean-ups may run at once.
+            // A missing file is not an error, because a concurrent clean-up may have deleted it.
             if failure.error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
             }
@@ -435,7 +439,7 @@ impl Files {
         }
     }
 
-    /// Runs `check` on the draft. If the check fails, discards the draft and returns the result of the failed save.
+    /// Runs `check` on an unpublished checkpoint. If the check fails, discards the checkpoint and returns the outcome of the failed save.
     pub(crate) fn check(
         &self,
         draft: Draft,

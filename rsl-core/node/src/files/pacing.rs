@@ -1,14 +1,16 @@
-//! Paces background work on files, so that it leaves enough of the disk to the log.
+//! Throttles background file operations, so that they leave enough disk bandwidth for the log.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The shortest sleeps for a rate limit, and for yielding to the log. Shorter delays accumulate.
+/// The minimum sleep durations: the first for rate limiting, the second for yielding to log writes. Shorter delays are added up until they
+/// reach the minimum.
 const SHORTEST_RATE_PAUSE: Duration = Duration::from_millis(5);
 const SHORTEST_YIELD: Duration = Duration::from_millis(1);
-/// The longest sleep for yielding to the log, because a shutdown may have to wait for it.
+/// The longest time that background work sleeps to yield to log writes. It is limited because a shutdown may have to wait for the sleep to
+/// end.
 const LONGEST_YIELD: Duration = Duration::from_millis(100);
 
 /// A clock for pacing and for metrics. No decision depends on it.
@@ -53,8 +55,8 @@ impl LogTime {
     }
 }
 
-/// Makes one piece of background work yield to the log: the work pauses for as long as the log has been writing meanwhile. So it runs at
-/// full speed while the log is idle, slows down as the log gets busier or slower, and keeps at least half of its speed.
+/// Throttles one background task in favour of log writes. The task pauses for as much time as the log spent writing while the task ran. The
+/// task therefore runs at full speed while the log is idle, and slows to no less than half speed as the log gets busier or slower.
 #[derive(Debug)]
 pub struct Pacer {
     log: Arc<LogTime>,
@@ -68,7 +70,7 @@ impl Pacer {
         Pacer { resumed: (timer.elapsed(), log.sum()), log: Arc::clone(log), timer: Arc::clone(timer) }
     }
 
-    /// Called between two steps of the work.
+    /// Sleeps if necessary to give log writes priority. A background task calls this between two steps of its work.
     pub(super) fn pause(&mut self) {
         let writing = self.log.sum().saturating_sub(self.resumed.1);
         if writing >= SHORTEST_YIELD {
@@ -79,7 +81,7 @@ impl Pacer {
     }
 }
 
-/// A stream that yields to the log, if it has a pacer.
+/// A stream that pauses to give log writes priority. Without a `Pacer`, it never pauses.
 pub(crate) struct Yielding<T>(pub(crate) T, pub(crate) Option<Pacer>);
 
 impl<T: Write> Write for Yielding<T> {
@@ -122,7 +124,7 @@ impl<'a, T> RateLimited<'a, T> {
         let elapsed = self.timer.elapsed().saturating_sub(self.started);
         let ahead = due.saturating_sub(elapsed);
         if elapsed > due {
-            // Idle time does not allow a higher rate later.
+            // Move the start time forward, so that idle time cannot be used for a burst later.
             self.started += elapsed - due;
         }
         if self.rate > 0 && ahead >= SHORTEST_RATE_PAUSE {

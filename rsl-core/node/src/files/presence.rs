@@ -22,7 +22,8 @@ pub struct DirectoryCheck {
     pub(crate) free_space: Option<u64>,
 }
 
-/// A cached result: these logs lead from the checkpoint `from`, or from the beginning, to the decree `to`.
+/// Caches the result of a check: the log files in `logs` cover all decrees from checkpoint `from` to decree `to`. If `from` is `None`, they
+/// start at the beginning of the log.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     from: Option<Decree>,

@@ -1,7 +1,7 @@
-//! The file with a copied state, while the application reads it from its beginning to its end.
+//! A file that holds a copied state, and that the application reads once from start to end.
 //!
-//! Its blocks are released as they are read. So the copy and the loaded state together need no more space than one of them, and no large
-//! file is deleted at the end, which can block every log on the disk for a third of a second.
+//! The file's disk blocks are freed as they are read. The copy and the loaded state together therefore need no more space than either one
+//! alone. This also avoids deleting a large file at the end, which can block every log on the disk for a third of a second.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const RELEASE_BYTES: u64 = 512 << 10;
 
 pub(super) struct ReadOnce {
     file: Arc<dyn DiskFile>,
-    /// The file offset up to which blocks have been released, and the pacer for releasing more.
+    /// The file offset up to which disk blocks have been freed, and the `Pacer` that throttles the freeing of further blocks.
     released: Mutex<(u64, Pacer)>,
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use super::Files;
 
-/// The free space is checked after this many bytes of a checkpoint.
+/// While a checkpoint is written, the free disk space is checked at intervals of this many bytes.
 const SPACE_CHECK_BYTES: usize = 1 << 20;
 
 /// The free space that a replica keeps with log files of this size. A checkpoint is written in whole blocks, so the reserve has to hold
@@ -36,7 +36,8 @@ impl Files {
             }
     }
 
-    /// Wraps the stream of a checkpoint, whose size is not known in advance, so that it frees space as the bytes pass.
+    /// Wraps a checkpoint stream so that disk space is freed as needed while the data is written. The size of the checkpoint is not known
+    /// in advance.
     pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
         MakingRoom { stream, files: self, unchecked: SPACE_CHECK_BYTES }
     }

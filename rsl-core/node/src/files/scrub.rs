@@ -14,7 +14,7 @@ use rsl_core_storage::{CheckpointReader, DiskFile, Listing, OpenMode};
 /// How fast the files are read, in bytes per second.
 const SCRUB_RATE: u64 = 8 << 20;
 
-/// When the files are read next.
+/// The schedule for the periodic check of all files for damage.
 #[derive(Debug)]
 pub struct Schedule {
     interval: Duration,
@@ -22,7 +22,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The first scrub is due after `interval`.
+    /// Creates a schedule in which the first check for damaged files is due after `interval`.
     pub fn new(interval: Duration, now: Instant) -> Schedule {
         Schedule { interval, next: now + interval }
     }
@@ -37,7 +37,7 @@ impl Schedule {
     }
 }
 
-/// A log file that is read slowly, until the replica ends.
+/// A rate-limited reader for a log file. It stops reading when the replica stops.
 struct Slow<'a> {
     file: Arc<dyn DiskFile>,
     timer: &'a dyn Timer,
@@ -114,7 +114,8 @@ impl Files {
         Ok(())
     }
 
-    /// A file that cannot be opened does not count as damaged: the process may only have run out of descriptors.
+    /// Opens a file and evicts it from the page cache, so that reads come from the device. Returns `None` if the file cannot be opened.
+    /// That does not count as damage, because the process may only have run out of file descriptors.
     fn open_from_device(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
         let path = self.directory().file(name);
         let report = |error: &io::Error| {
@@ -131,7 +132,7 @@ impl Files {
     /// checkpoint, so that a restart needs no damaged file.
     #[must_use]
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
-        // The last scrub may still be running: very large files take longer than a day.
+        // The previous check may still be running, because reading very large files can take longer than a day.
         let Some(_reading) = self.scrubbing.try_lock() else { return false };
         let damaged = self.find_damage(is_running);
         self.checkpoints.lock().damaged_files = damaged.len() as u64;

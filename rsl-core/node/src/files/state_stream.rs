@@ -1,5 +1,6 @@
-//! The stream that carries a state to another member or to a backup. Its size is unknown in advance, so it travels in pieces: a length of
-//! four bytes, the bytes, and the checksum of the state so far. An empty piece ends it. Keep-alives may separate the pieces.
+//! The stream that carries a state to another member or to a backup. The size of the state is unknown in advance, so it is sent in chunks.
+//! Each chunk consists of a four-byte length, the data, and the checksum of all data so far. An empty chunk ends the stream. Keep-alives
+//! may appear between the chunks.
 
 use std::io::{self, BufWriter, Read, Write};
 
@@ -9,10 +10,10 @@ use super::Watch;
 use rsl_core_protocol::wire::Checksum;
 use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE};
 
-/// The longest piece.
+/// The maximum length of one chunk of the stream, in bytes.
 const MAX_PIECE_LEN: usize = 256 << 10;
 
-/// Sends what `state` writes. Each piece is one write.
+/// Sends the bytes that the closure `state` writes, split into chunks. Each chunk is passed to `into` in a single write.
 pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -52,7 +53,7 @@ impl Write for Pieces<'_> {
     }
 }
 
-/// Copies the state that a replica sends after its answer.
+/// Reads the state data that follows the source's reply, and writes the data to `into`.
 ///
 /// # Errors
 /// When the state is damaged, ends early, or cannot be written.
@@ -61,7 +62,7 @@ pub fn receive_state(from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()
 }
 
 impl Watch {
-    /// Reads the answer that comes before a state.
+    /// Reads the source's reply, which precedes the state data in the stream.
     ///
     /// # Errors
     /// When the answer is malformed, or the stream fails.
@@ -69,7 +70,7 @@ impl Watch {
         Answer::read(&mut self.skip_keep_alives(from)?.as_slice().chain(from))
     }
 
-    /// Like [`receive_state`], and notes the keep-alives.
+    /// Like [`receive_state`], but also counts the keep-alives.
     ///
     /// # Errors
     /// Like [`receive_state`].

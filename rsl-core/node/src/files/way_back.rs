@@ -14,7 +14,7 @@ use crate::replicated::saved_by;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WayBack {
-    /// The version of the set.
+    /// The application version that the set has agreed on. A rollback returns to this version.
     version: u32,
     /// The newest checkpoint that every build of `version` can load.
     pub(super) checkpoint: Option<CheckpointInfo>,
@@ -28,7 +28,8 @@ impl Files {
         *known = version.map(|version| WayBack { version, checkpoint });
     }
 
-    /// Finds the checkpoint for a rollback again, because files were added or deleted. Waits for the disk.
+    /// Searches for the newest checkpoint that the older build of the service could load after a rollback. Called when files were added or
+    /// deleted. Blocks on disk I/O.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };
         let (disk, path) = (&**self.directory.disk(), self.directory.path());
@@ -48,8 +49,8 @@ impl Files {
         self.set_way_back(None);
     }
 
-    /// Stops offering the files for a rollback if they were deleted. Otherwise a member would keep asking for them
-    /// instead of the newest checkpoint.
+    /// Stops offering the rollback files (the checkpoint and logs kept for an older build) if they were deleted. Otherwise a peer would
+    /// keep requesting them instead of the newest checkpoint.
     pub(super) fn check_way_back(&self) {
         if self.offered().is_none() {
             return;
@@ -74,8 +75,9 @@ impl Files {
         }
     }
 
-    /// Whether a file for a rollback was sent since the last call, so that the files have to be checked for damage. They are sent
-    /// unchecked, and no new checkpoint replaces them, so a member would fetch a damaged file again and again.
+    /// Returns true if a file that is kept for a rollback was sent to a peer since the last call. The caller must then check the files for
+    /// damage. Rollback files are sent unchecked and no new checkpoint replaces them, so the peer would otherwise fetch the same damaged
+    /// file forever.
     pub(crate) fn take_scrub_request(&self) -> bool {
         self.has_sent_way_back.swap(false, Ordering::Relaxed)
     }

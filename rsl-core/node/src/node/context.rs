@@ -16,7 +16,7 @@ use crate::types::{Instant, MemberSet};
 #[derive(Clone, Copy)]
 pub(crate) struct Turn<'a> {
     pub(crate) now: Instant,
-    /// The turn also does the periodic work, which is due about once a second.
+    /// True if this iteration of the event loop also does the periodic work, which is due about once a second.
     pub(crate) is_periodic: bool,
     pub(crate) environment: &'a dyn Environment,
 }
@@ -29,9 +29,9 @@ pub(crate) struct Context {
     pub(super) files: Arc<Files>,
     /// The members that vote on the next decree. Empty until the engine has entered a configuration.
     pub(super) members: Arc<MemberSet>,
-    /// The events for the engine's next turn.
+    /// The events to pass to the engine the next time it runs.
     pub(super) events: Vec<Event>,
-    /// The next turn is due at once, and passes the state of the connections to the engine.
+    /// If true, the event loop runs again immediately, and passes the state of the connections to the engine.
     pub(super) wants_links: bool,
     /// The replica does not try to become primary before this time [HARD-321].
     pub(super) abstains_until: Instant,

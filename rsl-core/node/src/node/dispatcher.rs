@@ -1,6 +1,7 @@
 //! The input and output that every consensus core needs: requests, finished writes, and the state that other threads read.
 //!
-//! The engine's node and the legacy node share this part. It never calls the core. `effects.rs` has its other half.
+//! The regular node and the legacy node share this dispatcher. It never calls the core. The handling of the core's effects is in
+//! `effects.rs`.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ pub(super) struct Dispatcher {
     pub(super) batch_delay: BatchDelay,
     /// The first decree that other members can fetch from the logs, as last reported to the engine.
     serves_from: Option<Decree>,
-    /// The results of the core. Empty between turns, and kept to reuse its memory.
+    /// A buffer for the output of the consensus core. It is empty between iterations of the event loop, and is kept to reuse its memory.
     pub(super) output: Output,
     /// The primary, as last reported to the driver. `None` before the first report.
     pub(super) primary: Option<MemberId>,
@@ -101,7 +102,8 @@ impl Dispatcher {
         true
     }
 
-    /// Tells the engine where the served logs begin, because old logs are deleted in the background [XFER-54].
+    /// Tells the engine the first decree that other members can still fetch from the logs. That decree changes when old logs are deleted in
+    /// the background [XFER-54].
     pub(super) fn note_served_logs(&mut self, events: &mut Vec<Event>) {
         let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
         if std::mem::replace(&mut self.serves_from, first) != first {
@@ -127,7 +129,8 @@ impl Dispatcher {
         }
     }
 
-    /// Publishes the result of a turn to other threads. The end of a lease is visible before any message of the turn is sent.
+    /// Publishes the result of an event loop iteration to other threads. If a lease has ended, the threads see that before any message from
+    /// this iteration is sent.
     pub(super) fn publish(
         &mut self,
         now: Instant,
@@ -153,8 +156,8 @@ impl Dispatcher {
             tracing::info!(?role, "role");
             let own = self.own;
             if was_primary && core.promised.member == own && self.primary == Some(own) {
-                // The replica has stepped down on its own, so no new primary's vote will update the reported primary.
-                // Clear it here [PROTO-126].
+                // Clear the reported primary. This replica has stepped down by itself, so there is no log entry from a new primary that
+                // would update the value [PROTO-126].
                 self.hint_primary(MemberId::EMPTY, actions);
             }
             actions.push(Action::Observe(Observation::Role(role)));
@@ -186,7 +189,8 @@ impl Dispatcher {
         (!answers.is_empty()).then_some(answers)
     }
 
-    /// After the core's last turn: aborts the requests that it has accepted, and drops its other effects [PROTO-168].
+    /// Aborts the requests that the core has accepted, and drops the core's other effects. Called after the core has run for the last
+    /// time [PROTO-168].
     pub(super) fn end(&mut self, actions: &mut Vec<Action>) {
         let applies = self.output.effects.drain(..).filter_map(|effect| match effect {
             Effect::Apply(apply) => Some(apply),

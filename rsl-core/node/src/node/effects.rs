@@ -1,10 +1,11 @@
 //! Turns the effects of the engine into actions, in the order that the contract of [`Effect`] requires:
 //!
-//! 1. Messages that need no durable record are sent. So a vote travels before the local log write starts [DEC-11].
-//! 2. The application gets its decrees, and then the questions that must follow them.
-//! 3. All records of the turn are written and synced once.
+//! 1. Send the messages that depend on no durable log record. A new entry is thus sent before the local write starts [DEC-11].
+//! 2. Pass the committed decrees to the application, and then the queries that must follow those decrees.
+//! 3. Write all log records of this loop iteration, with a single sync.
 //!
-//! The other messages wait in the outbox until that write has ended. All messages wait for the [metadata](DirectoryMetadata).
+//! The other messages wait in the outbox until that write has finished. All messages wait until the [metadata](DirectoryMetadata) is
+//! durable.
 
 use std::mem;
 
@@ -16,7 +17,7 @@ use crate::engine::{Apply, Effect, Question, Role, Status, StopReason};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId};
 
-/// The work that a turn of the loop does after it has sent its messages.
+/// The work that an iteration of the event loop defers until its messages have been sent.
 #[derive(Default)]
 pub(super) struct Rest {
     applies: Vec<Apply>,
@@ -87,7 +88,8 @@ impl Dispatcher {
                         // Track the lowest decree, because in protocol version 7 a vote may replace earlier entries.
                         let (decree, owner) = (vote.decree(), vote.ballot().member);
                         rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
-                        // A replica that has stepped down in this turn is not the primary, even if it still logs a vote of its own.
+                        // If this replica has just stepped down, do not report it as primary, even if it still logs an entry with its own
+                        // ballot.
                         let leads = owner != self.own || role == Role::Primary;
                         self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
                     }
@@ -136,8 +138,8 @@ impl Dispatcher {
                 self.state.history.lock().trim(first, &self.limits);
                 rest.clean_up = true;
             }
-            // `after` needs no check: batches are written in order, and the defunct configuration number is written
-            // after its batch's records.
+            // The write must follow the log write `after`. That order holds without a check, because batches are written in order, and each
+            // batch writes its log records before the number of the defunct configuration.
             Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
                 self.batch_delay.voted(now, took, &self.state.request_queue);

@@ -15,7 +15,7 @@ use crate::types::{Decree, Instant, RareBranch};
 const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 /// The interval between checks while the replica may be waiting for `rsl vouch`.
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum interval between checks that persist the application's progress.
+/// A check of the files can also persist the application's progress. This is the minimum interval between such checks.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl FileWatch {
         cx.wants_links = true;
     }
 
-    /// Handles the result of a check of the files. Returns whether the small files have to be written again.
+    /// Handles the result of a check of the files. Returns whether the metadata files have to be written again.
     pub(super) fn take_check(
         &mut self,
         cx: &mut Context,
@@ -145,8 +145,8 @@ impl FileWatch {
         renews
     }
 
-    /// Starts a repair of the lost files if one is needed, and returns true in that case. The newest log is always replaced. Checkpoints
-    /// and older logs are replaced only once until the next restart, because the service itself may be moving them away.
+    /// Starts to replace the lost files if necessary, and returns whether it did. A loss of the newest log always starts a repair. A loss
+    /// of checkpoints or older logs does so only once between restarts, because the service itself may be moving those files away.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
         // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs a checkpoint that reaches

@@ -17,7 +17,8 @@ use crate::wire::{Announcement, Message};
 /// Something that has happened outside the node.
 #[derive(Debug)]
 pub enum NodeEvent {
-    /// A message has arrived at the packet port, with the announcement after it. The engine gets it unless it comes from another set.
+    /// A message has arrived at the packet port, possibly followed by the sender's `Announcement`. The message is passed to the engine
+    /// unless it comes from another set.
     Packet(Origin, Message, Option<Box<Announcement>>),
     /// An event to pass to the engine.
     Engine(Event),
@@ -27,15 +28,16 @@ pub enum NodeEvent {
     IdentityStored(io::Result<()>),
     /// The result of [`Action::CheckDirectory`]. `None` if the driver could not run the check.
     DirectoryChecked(Option<Box<DirectoryCheck>>),
-    /// Nothing more arrives on this packet connection. The driver reports that for every connection, after its last packet.
+    /// This connection has ended, and will deliver no more packets. The driver sends this event for every packet connection, after its last
+    /// packet.
     ConnectionEnded(ConnectionId),
-    /// The connection to this member has ended. The packets that waited for it are dropped.
+    /// The connection to this member has closed. The packets that were queued on it are dropped.
     Reset(MemberId),
     /// The address of this member was resolved, with this packet port.
     Resolved(MemberId, u16),
 }
 
-/// What a node reads during a turn: the sockets, and the clocks.
+/// The sockets and clocks that a node reads during an iteration of the event loop.
 pub trait Environment {
     /// Adds the messages that have arrived from the other members.
     fn receive(&mut self, events: &mut Vec<NodeEvent>);
@@ -64,7 +66,7 @@ pub enum Action {
     StoreIdentity,
     /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
     Announce(Box<(Announcement, Message)>),
-    /// The members of this configuration, except this replica, are the peers from here on.
+    /// Replace the list of peers with the other members of this configuration.
     Peers(Configuration),
     /// Queue a message. All records that it depends on are durable.
     Send(Destination, Message),
@@ -74,7 +76,7 @@ pub enum Action {
     Redial(MemberId),
     /// Send the queued messages now, so that a vote is transmitted while this replica writes it to the log [DEC-11].
     Flush,
-    /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution.
+    /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution thread.
     Apply(Vec<Apply>),
     /// Abort these forwarded requests with [`ExecutionOrder::give_back`](crate::ExecutionOrder::give_back).
     GiveBack(Vec<(Write, Fate)>),
@@ -94,14 +96,15 @@ pub enum Action {
     CleanUp,
     /// Call [`Files::scrub`](crate::files::Files::scrub) in the background.
     Scrub,
-    /// Make the batch durable after all earlier ones, through [`Appended`](crate::Appended), and answer with [`NodeEvent::Written`].
+    /// Write the batch through [`Appended`](crate::Appended), after all earlier batches. Reply with [`NodeEvent::Written`] once it is
+    /// durable.
     Write {
         /// The log records of this iteration of the event loop.
         batch: Batch,
         /// True if the next log entry may be proposed before this one commits. The event loop should then not block on the write.
         is_urgent: bool,
     },
-    /// Something that readers, statistics and checks may want to know.
+    /// Publish an `Observation` for readers, statistics and checks.
     Observe(Observation),
     /// Call [`ReplicaNode::end`](super::ReplicaNode::end). No action follows.
     Stop(StopReason),

@@ -1,5 +1,5 @@
-//! The node for the model of the legacy library. Like that library, it has no identity, does not check senders or files, and offers
-//! nothing for `Replicated`. No service runs it.
+//! The node that runs the model of the legacy library. Like that library, the node has no set identity, does not check senders or files,
+//! and does not support `Replicated`. Real services never use this node.
 
 use std::any::TypeId;
 use std::mem;
@@ -78,7 +78,7 @@ impl<C: Consensus> DynCore for C {
 pub struct OtherCore(fn(Parameters, Restart, u64, Instant) -> Box<dyn DynCore>);
 
 impl OtherCore {
-    /// `None` if `C` is the engine.
+    /// Returns the constructor for the consensus core `C`, or `None` if `C` is the regular `Engine`.
     #[must_use]
     pub fn of<C: Consensus + 'static>() -> Option<OtherCore> {
         if TypeId::of::<C>() == TypeId::of::<Engine>() {
@@ -88,17 +88,17 @@ impl OtherCore {
     }
 }
 
-/// A replica that uses an [`OtherCore`], from its start to its stop. [`ReplicaNode`](super::ReplicaNode) explains the
-/// methods of the same names.
+/// A node that runs an [`OtherCore`] instead of the engine. Its methods are documented on [`ReplicaNode`](super::ReplicaNode), under the
+/// same names.
 pub struct LegacyNode {
     pub(super) core: Box<dyn DynCore>,
-    /// The state of the core after its last turn.
+    /// The state of the consensus core after it last ran.
     pub(super) core_state: CoreState,
     settings: NodeSettings,
     dispatcher: Dispatcher,
-    /// The events for the core's next turn.
+    /// The events to pass to the consensus core the next time it runs.
     events: Vec<Event>,
-    /// The next turn is due at once, and passes the state of the connections to the core.
+    /// If true, the event loop runs again immediately, and passes the state of the connections to the core.
     wants_links: bool,
     abstains_until: Instant,
     metadata: DirectoryMetadata,
@@ -296,7 +296,8 @@ impl LegacyNode {
         queries::checkpoint_sources(state, *own, &self.core.status(), self.state_sources(links))
     }
 
-    /// The legacy library objects to no proposed member.
+    /// Passes the status replies of the proposed members to the core. Always returns an empty list, because the legacy library never
+    /// rejects a proposed member.
     pub(super) fn introduce(&mut self, _: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         queries::add_newcomers(&self.dispatcher.state, probes, &mut self.events);
         Vec::new()

@@ -25,7 +25,8 @@ use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
 
-/// The minimum interval between status queries for consistent reads while legacy members, which log each query, are connected.
+/// The minimum interval between the status queries that confirm consistent reads. It applies while legacy members are connected, because
+/// they log every query.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A replica that has lost its identity file may not become primary for this long after startup, so that it can first hear from its set.
 const LISTENING_TIME: Duration = Duration::from_secs(1);
@@ -43,15 +44,17 @@ pub(crate) struct Member {
     founding: Founding,
     file_watch: FileWatch,
     scrub: Option<Schedule>,
-    /// The reason for which the replica restarts at the end of this turn.
+    /// If set, the replica restarts for this reason at the end of the current iteration of the event loop.
     restart: Option<StopReason>,
     /// Whether legacy peers are connected, as last reported to the engine.
     has_legacy_peers: bool,
-    /// The value of the last `Event::AwaitsIdentity`.
+    /// Whether a primary must hold back requests until a majority knows the set's identity, as last reported to the engine with
+    /// `Event::AwaitsIdentity`.
     awaits_identity: bool,
 }
 
-/// Makes the `Peers` view of a member. A macro borrows only these fields, so that another part can be borrowed mutably meanwhile.
+/// Builds the `Peers` view of a member. This is a macro because a method would borrow the whole member, and the caller needs to borrow
+/// another field mutably.
 macro_rules! peers {
     ($member:expr) => {
         Peers { identity: &$member.identity, links: &$member.links, summaries: &$member.summaries }
@@ -141,7 +144,7 @@ impl Member {
         }
     }
 
-    /// Tells all parts that the engine has entered this configuration.
+    /// Notifies all components of the member that the engine has switched to this configuration.
     fn enter(
         &mut self,
         cx: &mut Context,
@@ -221,7 +224,8 @@ impl Member {
                 } else if super::dispatcher::checkpoint_in(&event)
                     .is_some_and(|decree| decree > cx.core.passed())
                 {
-                    // Treat the copied checkpoint like a membership change, because it may skip over such a change.
+                    // Treat the copied checkpoint like a membership change, because the log entries that the replica skips may contain such
+                    // a change.
                     self.summaries.differences.enter(&cx.members);
                 }
                 cx.events.push(event);
@@ -244,7 +248,7 @@ impl Member {
         }
     }
 
-    /// The latest time for the next turn. `is_idle` means that the engine has no timer.
+    /// Returns the time by which the event loop must run again. `is_idle` means that the engine has no timer.
     pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
         // An idle engine has no timer. Without this deadline, the member would never notice a hung application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
@@ -254,7 +258,7 @@ impl Member {
             .min()
     }
 
-    /// The first steps of a turn. They add events for the engine.
+    /// Runs the first steps of an event loop iteration, which queue events for the engine.
     pub(super) fn begin_turn(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         self.restart = self.service.watch(cx, peers!(self), turn, actions);
         self.add_conditions(cx, turn, actions);
@@ -262,7 +266,7 @@ impl Member {
         self.watch_wishes(cx, turn, actions);
     }
 
-    /// Inspects the events just before a full run of the engine.
+    /// Lets the other components see the queued connection updates and commands before the engine processes them.
     pub(super) fn before_engine(&mut self, cx: &Context) {
         for event in &cx.events {
             match event {
@@ -277,7 +281,8 @@ impl Member {
     pub(super) fn shown_role(&self, cx: &Context) -> Role {
         let progress = &cx.state.progress;
         match cx.core.role() {
-            // The application is not notified of a term whose only purpose is to commit the order to skip a command [V7-52].
+            // Hide the primary role from the application if the replica leads only to commit an operator's instruction to skip a
+            // command [V7-52].
             Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
             // A primary that runs another Prepare, to exceed a higher promised ballot, still appears as primary to the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,

@@ -62,11 +62,11 @@ use crate::types::Instant;
 pub struct NodeSettings {
     /// The settings of the engine.
     pub engine: Parameters,
-    /// The set switches to version 7 when all members know it.
+    /// If true, the set switches to protocol version 7 (pipelining) once all members support it.
     pub pipelining: bool,
-    /// A new set begins in version 7.
+    /// If true, a new set starts with protocol version 7, which supports pipelining.
     pub found_with_pipelining: bool,
-    /// The application is not asked whether it accepts a message.
+    /// If true, all messages are accepted without asking the application.
     pub accept_all_messages: bool,
     /// How often the files are checked for damage. `None`: never.
     pub scrub_interval: Option<Duration>,
@@ -106,17 +106,17 @@ impl NodeSettings {
 /// A replica that uses the engine, from its start to its stop.
 ///
 /// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived or the
-/// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) of both.
+/// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) that these calls produce.
 #[derive(Debug)]
 pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
-    /// When the oldest unhandled bookkeeping event arrived. Such events need no immediate turn of the event loop.
+    /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle such events immediately.
     waiting_since: Option<Instant>,
-    /// The deadline of the engine. It changes only in the engine's turns.
+    /// The engine's next deadline. It changes only when the engine runs.
     core_due_at: Option<Instant>,
-    /// A buffer for received events. It is empty between turns, and is kept to reuse its memory.
+    /// A buffer for received events. It is empty between iterations of the event loop, and is kept to reuse its memory.
     arrived: Vec<NodeEvent>,
 }
 
@@ -164,7 +164,8 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart
 }
 
-/// If the application declined to save during the replay, saving stays off until the application allows it again [XFER-46].
+/// Returns an event that disables checkpoints if the application declined to save during the replay. They stay disabled until the
+/// application allows them again [XFER-46].
 fn first_event<J>(started: &Started<J>) -> Option<Event> {
     started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)))
 }

@@ -12,12 +12,12 @@ use crate::wire::admin::{Edit, Findings, Wanted};
 use crate::wire::{Message, VotingStatus};
 
 impl ReplicaNode {
-    /// The engine, for its status.
+    /// Returns the engine, so that the caller can read its status.
     pub const fn core(&self) -> &Engine {
         &self.cx.core
     }
 
-    /// Whether records are on their way to the disk.
+    /// Whether any appended log records or metadata writes are not durable yet.
     pub fn is_writing(&self) -> bool {
         self.dispatcher.appends.are_pending() || self.cx.metadata.is_unwritten()
     }
@@ -27,7 +27,7 @@ impl ReplicaNode {
         self.cx.metadata.is_unwritten()
     }
 
-    /// For the simulator: the connections of which the node remembers something.
+    /// Returns the connections for which the node keeps any state. Used by the simulator.
     pub fn known_connections(&self) -> Vec<ConnectionId> {
         self.member.identity.machine.connections().collect()
     }
@@ -53,22 +53,22 @@ impl ReplicaNode {
         self.member.trouble(&self.cx).has_other_history
     }
 
-    /// Whether files are missing that a restart needs.
+    /// Whether any file that is needed for a restart is missing.
     pub fn has_lost_files(&self) -> bool {
         self.member.trouble(&self.cx).has_lost_files
     }
 
-    /// For how long the oldest chosen decree has waited for the end of its execution.
+    /// Returns the time since the commit of the oldest decree that is not fully executed yet.
     pub fn execution_lag(&self, now: Instant) -> Duration {
         self.cx.lag.waited(now, self.cx.state.progress.finished())
     }
 
-    /// How long the source of any transfer may be silent.
+    /// The timeout for receiving data from the source of a transfer.
     pub const fn receive_timeout(&self) -> Duration {
         self.cx.settings.engine.receive_timeout
     }
 
-    /// The findings that `rsl check` requests.
+    /// Collects the diagnostic data that `rsl check` requests from this replica.
     pub fn findings(&self, now: Instant) -> Findings {
         let mut findings = Findings::default();
         findings.requests = self.cx.state.history.lock().sample();
@@ -81,7 +81,7 @@ impl ReplicaNode {
         self.member.service_status(&self.cx, now)
     }
 
-    /// Carries out or begins an operator's order.
+    /// Executes an operator's `order`, or starts it if it cannot finish at once.
     ///
     /// # Errors
     /// When the order is refused, with the reason.
@@ -108,12 +108,12 @@ impl ReplicaNode {
         self.member.wishes.are_open()
     }
 
-    /// The present members and, during an unfinished change, the wanted members and what the change waits for.
+    /// Returns the current members. During a membership change, also returns the requested members and what the change is waiting for.
     pub fn wanted(&self, now: Instant) -> Wanted {
         self.member.wanted(&self.cx, now)
     }
 
-    /// The learn ports to ask for a state on disk in the next round.
+    /// Returns the learn ports to try in the next round of attempts to copy a state on disk.
     pub fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
         let further = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
@@ -132,7 +132,8 @@ impl ReplicaNode {
         checkpoint_sources(&self.cx.state, self.cx.settings.engine.member, &self.cx.core.status(), peers)
     }
 
-    /// Passes the answers of the proposed members to the engine. Returns the members that would not participate.
+    /// Passes the status replies of the proposed `members` to the engine. Returns the members that would not take part in the new
+    /// configuration, each with the reason.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
         *self.cx.state.features.lock() = members.nodes.iter().filter_map(features).collect();
@@ -162,8 +163,8 @@ impl ReplicaNode {
                     && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
             }
         };
-        // A cleaned directory names its former set until it is invited. It cannot vote, and its only log entry is the one that
-        // comes with its checkpoint [V7-55].
+        // If a script has deleted a member's history, the member keeps reporting its former set until it is invited to a new one. Such a
+        // member can be recognized: it cannot vote, and its only log entry is the one in its checkpoint [V7-55].
         let may_be_cleaned = !self.cx.members.contains(*member)
             && !self.cx.state.stored.is_on()
             && status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1)
@@ -178,8 +179,8 @@ impl ReplicaNode {
         }
     }
 
-    /// Returns the messages that grant the right to vote to proposed members with a new directory. The caller must send them before the
-    /// change. On `None`, the caller retries after the next iteration of the event loop.
+    /// Returns the messages that grant the right to vote to proposed members that have a new directory. The caller must send the messages
+    /// before the membership change. If the result is `None`, the caller retries after the next iteration of the event loop.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         self.cx.core.introductions().filter(|_| !has_answers)
@@ -197,7 +198,7 @@ pub(super) fn questions_for(
     let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
     let mut nodes = match edit {
         Edit::Set(nodes) => nodes.clone(),
-        // An edit that names the wrong member is refused later, by `Lists::judge`.
+        // Adding an existing member or moving an unknown one needs no query. `Lists::judge` refuses such an edit later.
         Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
         Edit::Move(node) if has(node) => vec![node.clone()],
         _ => Vec::new(),
@@ -216,7 +217,7 @@ pub(super) fn questions_for(
             .filter_map(|list| list.get(node.id))
             .any(|known| is_same_place(known, node))
     });
-    // A new member begins as a non-voting member, which is marked in its host name.
+    // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a non-voting member.
     let longest = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
     if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > longest) {
@@ -252,7 +253,7 @@ pub(super) fn checkpoint_sources(
     }
 }
 
-/// Turns the answers of the proposed members into events.
+/// Converts the status replies of the proposed new members into events for the engine.
 pub(super) fn add_newcomers(state: &NodeState, probes: &[Probe], events: &mut Vec<Event>) {
     let own = *state.set_identity.lock();
     for (member, probe) in probes {

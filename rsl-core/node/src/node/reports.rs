@@ -13,26 +13,27 @@ use crate::wire::{Obstacle, Refusal};
 /// Logs reports of the engine.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    /// The rate limit, by text and peer.
+    /// Rate-limits the diagnostic messages, separately for each message text and peer.
     said: TopicLimits<&'static str, MemberId>,
     /// Rate-limits the alerts about divergence, separately for each peer. The topic is (subject, kind, whether the position is known).
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
     /// Rate-limits the messages that say what a repair waits for. The limit is per text, so that the operator sees each new reason.
     repairs: LogLimit<String>,
-    /// Since when a legacy member that cannot read the set's votes has been connected.
+    /// The time since which a legacy member has been connected, although it cannot read the set's log entries.
     excluded_since: Option<Instant>,
     /// The last refusal of this replica by another member.
     refusal: Option<(Instant, MemberId, Refusal)>,
 }
 
-/// A member of this release identifies itself within this time. Until then it looks like a legacy member.
+/// The delay before the alert about a legacy member. A member that runs this library looks like a legacy member until it identifies itself,
+/// which it does within this time.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
 /// After a member refuses this replica, the refusal is shown to the operator for this long. If the cause persists, a retry renews the
 /// refusal before it expires.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {
-    /// Reports that a legacy member is connected although the set has several votes in flight.
+    /// Logs an error if a legacy member is connected but cannot participate, because the set uses pipelining.
     pub(super) fn check_legacy_members(&mut self, now: Instant, is_excluded: bool) {
         let since = *self.excluded_since.get_or_insert(now);
         if !is_excluded {

@@ -10,17 +10,18 @@ use super::{Action, Environment, MetadataWrite, NodeEvent, ReplicaNode, readines
 use crate::engine::{Concern, Effect, Event, StopReason};
 use crate::types::Instant;
 
-/// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for a turn.
+/// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for the next iteration of the event loop.
 const BOOKKEEPING_DELAY: Duration = Duration::from_millis(5);
 
 impl ReplicaNode {
-    /// Takes an event. The engine sees it in the next turn.
+    /// Accepts an event. The engine sees it in the next iteration of the event loop.
     pub fn handle(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         self.take(now, event, actions);
         self.hold(actions);
     }
 
-    /// Schedules a write of the identity file ahead of the next messages and records, if they depend on its contents.
+    /// Schedules a write of the set's identity file, if the next messages and log writes depend on that file. They then wait until the file
+    /// is written.
     fn order_identity_write(&mut self) {
         if mem::take(&mut self.member.identity.is_urgent) {
             self.cx.metadata.order(MetadataWrite::Identity);
@@ -51,7 +52,7 @@ impl ReplicaNode {
         }
     }
 
-    /// The latest time for the next turn. `None` if only an event requires one.
+    /// The deadline for the next iteration of the event loop. `None` if the loop need not run until an event arrives.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.dispatcher.is_persisting {
@@ -75,13 +76,13 @@ impl ReplicaNode {
             .min()
     }
 
-    /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
-    /// of the turn [PROTO-53].
+    /// Runs the engine once, over the pending events, the received messages and the requests that are due. Returns the clock reading that
+    /// this iteration has used [PROTO-53].
     pub fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
         self.run_turn(environment, actions, false)
     }
 
-    /// For the simulator: like [`turn`](Self::turn), but also runs the engine's steps that a short turn skips.
+    /// For the simulator: like [`turn`](Self::turn), but also runs the engine steps that `turn` would skip as unnecessary.
     ///
     /// # Panics
     /// If a skipped step has an effect.
@@ -100,8 +101,8 @@ impl ReplicaNode {
         }
         let mut arrived = mem::take(&mut self.arrived);
         environment.receive(&mut arrived);
-        // The clock is read after receiving: the process may freeze at any moment, and a lease must not begin before its
-        // heartbeat has arrived.
+        // Read the clock only after receiving the messages. The process may freeze at any moment, so an earlier reading could date a lease
+        // from before the arrival of the heartbeat that began it.
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.take(now, event, actions));
         self.arrived = arrived;
@@ -157,8 +158,8 @@ impl ReplicaNode {
         }
     }
 
-    /// Checks that a short turn, which skips some steps of the engine, misses nothing. A full turn first handles the timers. Another full
-    /// turn follows the short turn, and must have no effect.
+    /// Checks that a shortened iteration of the event loop, which skips some engine steps, misses no work. First a full iteration handles
+    /// the timers. Then the shortened iteration runs. Finally another full iteration runs, and must have no effect.
     fn check_short_turn(&mut self, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let events = mem::take(&mut self.cx.events);
         self.run_core(turn, actions);
@@ -184,8 +185,8 @@ impl ReplicaNode {
         }
         self.member.before_engine(&self.cx);
         self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
-        // Do not ask the application to accept messages during a repair, such as skipping a command. The application has no state then, and
-        // its thread is busy fetching a copy.
+        // During a repair, such as skipping a command, accept the peers' messages without asking the application. The application has no
+        // state then, and its thread is busy copying another member's state.
         if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);
@@ -226,7 +227,7 @@ impl ReplicaNode {
         self.dispatcher.order_rest(now, rest, &mut self.cx.metadata, actions);
     }
 
-    /// Ends the engine. The actions only abort the requests that it has accepted [PROTO-168].
+    /// Stops the engine. The only actions that this adds to `actions` are aborts of the requests that the engine has accepted [PROTO-168].
     pub fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
         let events = last_events(mem::take(&mut self.cx.events), reason);
         self.cx.core.handle(now, events, &mut self.dispatcher.output);

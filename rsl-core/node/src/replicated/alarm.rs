@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Kind, Time};
 
-/// The longest pause between two polls, because the clock may be set meanwhile.
+/// The longest pause between two polls. The pause is limited because the wall clock may be adjusted during it.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between retries of an alarm request. It does not apply when the application sets a new alarm time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ pub struct Alarm {
 }
 
 impl Alarm {
-    /// Takes a newer alarm. Returns whether the next [`poll`](Self::poll) is due at once.
+    /// Replaces the alarm with `newer`. Returns true if the alarm time has changed, so that [`poll`](Self::poll) must be called at once.
     #[must_use]
     pub fn update(&mut self, newer: Alarm) -> bool {
         std::mem::replace(self, newer).at != newer.at

@@ -13,7 +13,8 @@ pub(super) struct Answers {
     batch: Encoded,
     /// The index of each applied command in the present batch, with the checksum of its answer.
     checksums: Vec<(u32, u64)>,
-    /// The application's encoder has panicked. That is tolerated, because a service that never repeats an answer needs no encoder.
+    /// True if the application has panicked while encoding an answer. That is tolerated, because a service needs encoded answers only to
+    /// reply to duplicate requests.
     is_broken: bool,
 }
 

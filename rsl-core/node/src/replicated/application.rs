@@ -1,4 +1,4 @@
-//! What the core needs from an application, and from the code that runs it. Every error comes from the application or its store.
+//! What the `Core` needs from an application, and from the code that runs the `Core`. Every error comes from the application or its store.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use crate::ServiceState;
 /// Writes the state as it was when the application created this snapshot.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
-/// A state in memory or on disk, whose commands are bytes.
+/// The interface to an application that takes its commands as bytes. Its state may be in memory or on disk.
 pub trait Application {
     /// What a command returns.
     type Answer: Answer;
 
-    /// The application's properties. The core asks once.
+    /// Returns the application's properties. The `Core` calls this only once.
     fn traits(&mut self) -> Traits;
     /// Tells a freshly loaded state the version of the set. Each [`Batch`] carries the version too.
     fn loaded(&mut self, version: u32);
-    /// A digest of the state, if its traits offer one.
+    /// Computes a digest of the state, if the application's `Traits` declare that it has one.
     fn digest(&self) -> io::Result<u64>;
     /// Applies a batch with [`Batch::run`]. A state on disk stores the returned `Notes` in the same transaction.
     fn apply(&mut self, batch: Batch<'_, Self::Answer>) -> io::Result<()>;
@@ -30,7 +30,8 @@ pub trait Application {
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
     /// Writes the present state.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
-    /// Replaces the state with a saved one. On disk this may take several transactions, which must not change the notes.
+    /// Replaces the state with a saved one. A state on disk may use several transactions for this, but they must not change the library's
+    /// metadata entries.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
     /// The application's store, or `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
@@ -47,7 +48,7 @@ pub trait Application {
     }
 }
 
-/// Access to the notes: the library's own metadata in the store of a state on disk.
+/// Access to the library's own metadata entries in the application's store.
 pub trait Store {
     /// Stores these metadata entries, if there are any, and makes the whole store durable.
     fn sync(&mut self, notes: Notes) -> io::Result<()>;
@@ -55,7 +56,8 @@ pub trait Store {
     fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>>;
 }
 
-/// The result of a command. The caller gets it unencoded. It is encoded to compare it between members, and decoded only for a repeat.
+/// The result of a command. The caller gets the original value. The encoded form is compared between members, and is decoded only to answer
+/// a repeated request.
 pub trait Answer: Sized {
     /// Appends the encoded answer.
     fn encode(&self, into: &mut Vec<u8>) -> io::Result<()>;
@@ -88,7 +90,8 @@ pub trait CoreHost {
 
 /// The callers that wait for the requests of one decree.
 pub trait Callers<Answer> {
-    /// Takes the outcome of the next request. Its caller must not get it before [`release`](Self::release).
+    /// Stores the outcome of the next request. The request's submitter must not receive the outcome before [`release`](Self::release) is
+    /// called.
     fn hold(&mut self, done: Done<Answer>);
     /// Delivers the outcomes that `hold` has collected to their callers.
     fn release(&mut self);

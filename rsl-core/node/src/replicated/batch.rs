@@ -14,34 +14,34 @@ use super::{Answer, Fingerprint, Position, RequestId, Rules};
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done<Answer> {
-    /// The application has applied its command.
+    /// The application has applied the request's command. Holds the answer.
     Applied(Answer),
-    /// The request has a number or a key and was not applied, usually because it is a repeat.
+    /// The request has a request number or an idempotency key, and was not applied, usually because it is a duplicate.
     Repeated(Result<Answer, NoAnswer>),
     /// The request asks for a checkpoint after its decree.
     Checkpoint,
-    /// The request has no command: it only carries a time, or is one of the library's own.
+    /// The request has no command. It carries only a timestamp, or is an internal request of the library.
     Alarm,
     /// The command was skipped on an operator's order.
     Skipped,
 }
 
-/// Why a request with a number or a key is neither applied nor answered.
+/// Why a request with a request number or an idempotency key is neither applied nor answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
     /// A later request of the same client was executed.
     Outdated,
     /// The request was executed or skipped before, and its answer is not available.
     Lost,
-    /// The number or key was used for another command.
+    /// The request number or idempotency key was already used for a different command.
     OtherCommand,
-    /// The key is new, and the table of keys is full.
+    /// The idempotency key is new, and the table of keys is full.
     KeysFull,
-    /// The request is older than the retention of its key, so it may be a duplicate.
+    /// The request is older than the retention period of its idempotency key, so it may be a duplicate.
     KeyExpired,
-    /// The client's record was evicted, so the request may be a duplicate.
+    /// The client was evicted from the table of clients, so the request may be a duplicate.
     Forgotten {
-        /// The highest number that the client may have used.
+        /// The highest request number that the client may have used.
         up_to: u64,
     },
 }
@@ -89,7 +89,8 @@ impl<T> Batch<'_, T> {
 }
 
 impl<T: Answer> Batch<'_, T> {
-    /// Calls `apply` for each command. Returns what has to be stored in the same transaction.
+    /// Calls `apply` for each command. Returns the library's metadata, which a state on disk must store in the same transaction as the
+    /// commands.
     ///
     /// # Errors
     /// The first error that `apply` returns.
@@ -115,7 +116,7 @@ impl<T: Answer> Batch<'_, T> {
                 _ if let Some(answer) = id.and_then(|id| self.repeat(id, &request)) => Done::Repeated(answer),
                 _ if skipped.contains(&at) => {
                     tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
-                    // The request is remembered, because otherwise a retry of its client would run the command.
+                    // Remember the skipped request. Otherwise the command would be applied when the client retries it.
                     id.into_iter().for_each(|id| self.remember(id, None));
                     Done::Skipped
                 }
@@ -207,7 +208,7 @@ pub(super) fn repeated<T: Answer>(
     }
 }
 
-/// Refuses a request of a forgotten client if its number is at most `up_to`, the highest that the client may have used.
+/// Refuses a request from an evicted client if the request number is at most `up_to`, the highest number that the client may have used.
 pub(super) fn forgotten(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
     up_to.filter(|up_to| id.number <= *up_to).map(|up_to| NoAnswer::Forgotten { up_to })
 }

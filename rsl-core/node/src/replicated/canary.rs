@@ -8,11 +8,11 @@ use rsl_core_protocol::wire::Checksum;
 use super::Application;
 use super::proof::caught;
 
-/// The canary object is never dropped if its saved form is shorter than this. It then costs little memory, and can
-/// detect data that becomes shared later.
+/// The first state object, which is kept to detect shared data, is never dropped if it saves fewer bytes than this. Such an object costs
+/// little memory, and can still detect data that becomes shared later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
-/// The length and the checksum of what an object saves.
+/// The length and the checksum of the bytes that a state object's `save` writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Contents {
     length: usize,
@@ -50,19 +50,20 @@ impl Contents {
     }
 }
 
-/// Watches the first state object that the application's factory has created. That object never gets a checkpoint or a command, so any
-/// change in it shows that the objects share data.
+/// Detects whether the application's state objects share data, by watching the first object that the factory has created. That object never
+/// loads a checkpoint or applies a command, so any change in it must come from shared data.
 pub(super) struct Canary<A> {
     empty: Contents,
     stage: Stage<A>,
 }
 
 enum Stage<A> {
-    /// The first state object is still in use as the live state. Holds the digest of an empty state if the canary may be dropped later.
+    /// The first state object is still in use as the live state. Holds the digest of an empty state if that object may later be dropped,
+    /// and `None` if it must be kept to detect shared data.
     Live(Option<u64>),
     Kept(A, Option<u64>),
-    /// The canary was dropped, because it stayed unchanged when the live state changed. Each checkpoint verification now checks a fresh
-    /// object instead.
+    /// The first state object was dropped, because it stayed unchanged when the live state changed. Each checkpoint verification now checks
+    /// a fresh object for shared data instead.
     Ended,
 }
 
@@ -72,7 +73,8 @@ impl<A: Application> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
-    /// Compares a fresh, empty state object with the canary. The canary may be dropped later only if both save the same bytes.
+    /// Compares a fresh, empty state object with the first state object, which is kept to detect shared data. The first object may be
+    /// dropped later only if both save the same bytes.
     pub(super) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
@@ -80,7 +82,8 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Takes the state object that a load has replaced. If it is the process's first object, keeps it as the canary.
+    /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept in order to detect shared
+    /// data.
     pub(super) fn keep_first(&mut self, replaced: A) {
         if let Stage::Live(digest) = self.stage {
             self.stage = Stage::Kept(replaced, digest);
@@ -89,7 +92,8 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Drops a large canary once the live state has changed and the canary has not. `of_state` is the live state's digest.
+    /// Drops the first state object if it is large and has stayed empty while the live state changed, which shows that the two share no
+    /// data. `of_state` is the live state's digest.
     pub(super) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()
@@ -106,8 +110,8 @@ impl<A: Application> Canary<A> {
             Stage::Live(_) => true,
             Stage::Kept(first, _) => self.empty.are_those_of(first),
             Stage::Ended => {
-                // A constructor may clear shared data, so that the new object looks empty. Comparing the live state's
-                // digest before and after detects that.
+                // A constructor may clear shared data, so that the new object looks empty. To detect that, compare the live state's digest
+                // before and after creating the object.
                 let digest = || caught(|| live.digest()).ok();
                 let before = digest();
                 let is_empty = caught(|| Ok(self.empty.are_those_of(&create()))).unwrap_or(true);
@@ -125,6 +129,6 @@ impl<A: Application> Canary<A> {
 pub(super) enum Sharing {
     Unseen,
     Seen,
-    /// The check itself has changed the live state.
+    /// The check for shared data created a new state object, and doing so has changed the live state.
     Cleared,
 }

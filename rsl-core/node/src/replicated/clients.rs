@@ -16,7 +16,7 @@ use super::request::{Key, RequestId, Time};
 pub(super) const MAX_CLIENTS: usize = 10_000;
 /// The maximum size of all remembered answers. The oldest answers are dropped first.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
-/// The maximum number of forgotten clients whose last request number is kept.
+/// The maximum number of evicted clients whose last request number is kept.
 const MAX_FORGOTTEN: usize = 1_000_000;
 /// This value in a checkpoint's length field means that the answer is unknown.
 const UNKNOWN_ANSWER: u64 = u64::MAX;
@@ -27,20 +27,22 @@ const KEY_RECORD: u64 = u64::MAX - 1;
 const MAGIC: &[u8; 8] = b"RSLAPP01";
 /// Replaces `MAGIC` in a checkpoint that lists the evicted clients after the remembered clients.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
-/// Begins the section with the time and `Clients::earlier`, if the set has either. It precedes `MAGIC` or `MAGIC_FORGOTTEN`.
+/// Begins the checkpoint section that holds the time of the set and `Clients::earlier`, if either exists. This section precedes `MAGIC` or
+/// `MAGIC_FORGOTTEN`.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
-/// Begins the section with the idempotency keys, if the set has ever had a key. It precedes all other sections.
+/// Begins the checkpoint section with the idempotency keys, if the set has ever had such a key. This section precedes the time and the
+/// clients.
 const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
     /// The number of the client's last request.
     number: u64,
-    /// `None` if the answer has no encoded form, or was dropped.
+    /// The encoded answer to the client's last request. `None` if the answer cannot be encoded, or was dropped.
     answer: Option<Box<[u8]>>,
-    /// The fingerprint of the last request's command. `None` if an earlier release has saved the record.
+    /// The fingerprint of the last request's command. `None` if this client's entry was saved by an earlier release.
     fingerprint: Option<Fingerprint>,
-    /// The value of `Clients::requests` at the client's last request, which orders the clients by last use.
+    /// The value of the counter `Clients::requests` at the client's last request. It orders the clients by last use.
     used: u64,
 }
 
@@ -54,7 +56,7 @@ impl Client {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Clients {
     clients: BTreeMap<u64, Client>,
-    /// The clients by the time of their last request.
+    /// The client ids, ordered by how recently each client made a request.
     by_use: BTreeMap<u64, u64>,
     requests: u64,
     answer_bytes: usize,
@@ -73,7 +75,7 @@ struct Forgotten {
     /// The last request number of each evicted client, if that number is above `floor`.
     last: BTreeMap<u64, u64>,
     /// An upper bound for the request numbers of evicted clients that are missing from `last`. The bound also applies to new clients,
-    /// because they look the same.
+    /// because they cannot be told apart from those evicted clients.
     floor: Option<u64>,
 }
 
@@ -133,12 +135,12 @@ pub(super) enum Known<'a> {
     New,
     /// The request was executed. Its answer may be unknown.
     Answered(Option<&'a [u8]>),
-    /// A later request was executed.
+    /// A later request of the same client was already executed.
     Outdated,
 }
 
 impl Clients {
-    /// Decides whether a request in the log is executed. A request of a forgotten client counts as new.
+    /// Decides whether a request in the log is executed. A request from a client that was evicted from the table counts as new.
     pub(super) fn find(&self, client: u64, number: u64) -> Known<'_> {
         match self.clients.get(&client) {
             Some(known) if known.number == number => Known::Answered(known.answer.as_deref()),
@@ -147,7 +149,7 @@ impl Clients {
         }
     }
 
-    /// Whether the number of this request is known to belong to another command [V7-61].
+    /// Whether the client is known to have used this request number for a different command [V7-61].
     pub(super) fn has_other_command(&self, id: RequestId, fingerprint: Fingerprint) -> bool {
         let known = self.clients.get(&id.client).filter(|known| known.number == id.number);
         known.and_then(|known| known.fingerprint).is_some_and(|known| known.contradicts(fingerprint))
@@ -166,7 +168,7 @@ impl Clients {
         if length == KEY_RECORD {
             return self.read_key([client, number], from);
         }
-        // A stored answer may exceed `MAX_ANSWER_BYTES`. One extra byte is enough to show that.
+        // A stored answer may exceed `MAX_ANSWER_BYTES`. Keeping one byte more than that limit is enough to detect such an answer.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
         let fingerprint = match self.find(client, number) {
             Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes).map(Into::into),
@@ -177,7 +179,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Reads the rest of what [`write_key`] has written.
+    /// Reads an idempotency key and its answer, as written by [`write_key`]. The caller has already read the key's `hash`.
     fn read_key(&mut self, hash: [u64; 2], from: &mut dyn Read) -> io::Result<()> {
         let mut numbers = [0; 5];
         from.read_u64_into::<LE>(&mut numbers)?;
@@ -206,9 +208,11 @@ impl Clients {
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but covers only evictions since `begin_checking`, on which all members agree.
-    /// Execution also checks the leader's own requests against this bound, because a client can be evicted after the leader has accepted
-    /// its request.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but considers only the clients that were evicted since `begin_checking`. All
+    /// members agree on those evictions.
+    ///
+    /// Execution checks a request against this bound even if the leader has checked it already, because the client may have been evicted in
+    /// between.
     pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }
@@ -240,7 +244,7 @@ impl Clients {
         }
     }
 
-    /// Writes the beginning of a checkpoint.
+    /// Writes the table of clients, the idempotency keys and `time`. In a checkpoint, they precede the application's state.
     pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_on() {
             into.write_all(MAGIC_KEYS)?;
@@ -254,8 +258,8 @@ impl Clients {
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
-        // No release reads more than `MAX_CLIENTS` records, and each fingerprint takes a record of its own. So the oldest fingerprints may
-        // have to be left out.
+        // No release reads more than `MAX_CLIENTS` entries from this table, and a client's fingerprint needs an entry in addition to its
+        // answer. So the oldest fingerprints may have to be left out.
         let fingerprints = self.clients.values().filter(|known| known.fingerprint.is_some()).count();
         let mut left_out = (self.clients.len() + fingerprints).saturating_sub(MAX_CLIENTS);
         into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
@@ -273,7 +277,7 @@ impl Clients {
         if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
 
-    /// Reads the beginning of a checkpoint. The state of the application follows.
+    /// Reads the table of clients and the time of the set from the beginning of a checkpoint. The application's state follows them.
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
         from.read_exact(&mut magic)?;
@@ -301,7 +305,8 @@ impl Clients {
     }
 }
 
-/// Writes two records: first the fingerprint, then the answer. An earlier release simply overwrites the first record with the second.
+/// Writes the command's fingerprint, if any, and then its answer, each preceded by the request id. An earlier release reads both as answers
+/// to that request, and keeps the second.
 pub(super) fn write_records(
     id: RequestId,
     fingerprint: Option<u64>,
@@ -328,7 +333,7 @@ pub(super) fn write_key(
     write_bytes(answer, into)
 }
 
-/// Writes an answer after its length.
+/// Writes the length of an answer, followed by its bytes.
 pub(super) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Result<()> {
     into.write_u64::<LE>(bytes.map_or(UNKNOWN_ANSWER, |bytes| bytes.len() as u64))?;
     into.write_all(bytes.unwrap_or_default())

@@ -8,12 +8,13 @@ const MAX_DEPTH: usize = 128;
 /// The hashes of a command. A comparison may miss a difference between two commands, but never reports a false difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields.
+    /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields of this struct.
     pub(super) stored: u64,
     /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a saved state.
     loose: Option<u32>,
     fields: Fields,
-    /// An equal command may have a different `stored` hash, because a JSON array may be unordered, or a later build may add an empty field.
+    /// True if the same command may have another encoding with a different `stored` hash. For example, the order of a JSON array may vary,
+    /// or a later build may add an empty field.
     has_other_forms: bool,
 }
 
@@ -47,11 +48,11 @@ impl Fingerprint {
         Fingerprint { stored, loose: Some((loose >> 32) as u32), fields: Fields::default(), has_other_forms }
     }
 
-    /// The fingerprint of JSON, or else of plain bytes.
+    /// Computes the fingerprint of a command. The command is hashed as JSON if possible, and otherwise as plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
         let stored = fingerprint(command);
-        // An encoded `Option` has the byte 1 before its value. The stored hash treats such a command as plain bytes, so
-        // field order affects it.
+        // An encoded `Option` has the byte 1 before its value, so skip that byte to find the JSON. The `stored` hash treats such a command
+        // as plain bytes, and therefore depends on the order of the fields.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
             Some((loose, fields, has_other_forms)) => Fingerprint {
@@ -95,7 +96,7 @@ const EMPTY: [&str; 10] = [
 struct Open {
     sum: u64,
     items: usize,
-    /// The name of the JSON field whose value comes next.
+    /// The hash of the name of the JSON field whose value comes next.
     name: Option<u64>,
 }
 

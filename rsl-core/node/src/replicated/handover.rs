@@ -1,7 +1,7 @@
-//! The steps of a shutdown, and of a transfer of the leadership.
+//! The steps of a shutdown, and of a leadership transfer.
 //!
-//! A driver calls `step` often, and does what it returns. Times count from the beginning of the procedure, because a replica that
-//! restarts in place gets a new clock.
+//! The caller calls `step` repeatedly, and carries out each step that it returns. Times are measured from the start of the shutdown or
+//! transfer, because a replica that restarts within its process gets a new clock.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::types::MemberId;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a leader waits for a successor during its shutdown.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long a transfer may take, and the time between two of its requests.
+/// A leadership transfer may take up to `TRANSFER_TIMEOUT`. Meanwhile the handover request is repeated every `RETRY_INTERVAL`.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(2500);
 
@@ -29,7 +29,7 @@ pub struct Shutdown {
 pub enum ShutdownStep {
     /// Ask again soon.
     Wait,
-    /// Give up the leadership, and ask again.
+    /// Give up the leadership, and then ask for the next step.
     Relinquish,
     /// End the replica. This is the last step.
     Unload,
@@ -67,7 +67,8 @@ impl Shutdown {
     }
 }
 
-/// The transfer of the leadership to a named member. It repeats its request, because the engine abandons a handover after one try.
+/// A transfer of leadership to a given member. The handover is requested repeatedly, because the engine makes only one attempt for each
+/// request.
 #[derive(Debug)]
 pub struct LeaderTransfer {
     successor: MemberId,
@@ -79,7 +80,7 @@ pub struct LeaderTransfer {
 pub enum TransferStep {
     /// Ask again soon.
     Wait,
-    /// Give the engine [`Event::HandOver`](crate::engine::Event::HandOver) for this member, and ask again.
+    /// Pass [`Event::HandOver`](crate::engine::Event::HandOver) with the given successor to the engine, and then ask for the next step.
     HandOver(MemberId),
     /// The successor leads.
     Done,
@@ -88,7 +89,7 @@ pub enum TransferStep {
 }
 
 impl LeaderTransfer {
-    /// Begins a transfer, at the leader or at the successor.
+    /// Begins a leadership transfer. It may be started at the leader or at the successor.
     #[must_use]
     pub const fn new(successor: MemberId) -> LeaderTransfer {
         LeaderTransfer { successor, next_request: Duration::ZERO }

@@ -1,7 +1,8 @@
-//! The idempotency keys of recent requests, so that a repeat within its retention is executed once [V7-62].
+//! Remembers the idempotency keys of recent requests, so that a request that is repeated within its key's retention period is executed only
+//! once [V7-62].
 //!
-//! Every release must execute the same requests of a log, so [`Keys::find`] must never change. Its decision does not depend on the answers,
-//! whose bytes may differ between the builds of a service.
+//! Given the same log, every release must execute the same requests, so [`Keys::find`] must never change. Its decision does not depend on
+//! the answers, whose bytes may differ between the builds of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -12,16 +13,16 @@ use super::clients::{read_bytes, write_bytes};
 use super::request::{Key, Time};
 use super::{Fingerprint, NoAnswer};
 
-/// The number of bytes that each key counts against `Key::memory`. Half of that limit is reserved for the answers.
+/// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved for the answers.
 pub const KEY_COST: u64 = 256;
 
 type Hash = [u64; 2];
-/// When a key expires, by the clock of the table.
+/// An idempotency key's expiry time, by the key table's own clock, followed by the key's hash.
 type Expiry = (u64, Hash);
 
 impl Key {
-    /// Adjusts the key so that a slow clock cannot make it expire early. `written` is the request's timestamp, `latest` is the latest
-    /// plausible time, and `of_set` is the time of the set. The request counts as written at `latest`.
+    /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the request's timestamp, `latest` is the
+    /// latest plausible time, and `of_set` is the time of the set. The request counts as written at `latest`.
     ///
     /// Every release measures retention by the time of the set, which jumps forward when a majority has correct clocks again. So the
     /// retention is extended by the amount that the time of the set may be behind.
@@ -37,15 +38,17 @@ impl Key {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
-    /// When each key expires, and the fingerprint of its command.
+    /// When each idempotency key expires, and the fingerprint of its command.
     known: BTreeMap<Hash, (u64, Fingerprint)>,
     /// The keys that have a stored answer, ordered by expiry. All other keys of `known` are in `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
     answer_bytes: u64,
-    /// How many microseconds the table's clock is ahead of the set's time, which an operator can set back.
+    /// How many microseconds the key table's clock is ahead of the time of the set. The two differ once an operator has set the time of the
+    /// set back.
     ahead: u64,
-    /// The set has applied a request with a key. An earlier release cannot follow the set from then on.
+    /// True once the set has applied a request with an idempotency key. From then on, a member with an earlier release cannot apply the
+    /// set's log.
     is_on: bool,
 }
 
@@ -62,7 +65,7 @@ impl Keys {
         time.0.saturating_add(self.ahead)
     }
 
-    /// Adjusts the table when the set's time is set back `by` microseconds. The keys keep the rest of their retention.
+    /// Adjusts the table when the time of the set is moved back by `by` microseconds. Each idempotency key keeps its remaining lifetime.
     pub(super) const fn turn_back(&mut self, by: u64) {
         if self.is_on {
             self.ahead = self.ahead.saturating_add(by);

@@ -37,11 +37,11 @@ pub struct DueDigest {
     since: Instant,
 }
 
-/// Why a member must end.
+/// Why a member must stop.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub struct Ended {
-    /// The reason, with the position if the application has failed at one.
+    /// Why the member must stop. If the application failed in a command, the text includes that command's position.
     pub why: String,
     /// The application has panicked.
     pub is_panic: bool,
@@ -63,25 +63,25 @@ impl Ended {
     }
 }
 
-/// Makes an application without any state.
+/// Creates an application object with an empty state.
 pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 
-/// One member's copy of a replicated application. Reads and writes may call it while it executes.
+/// One member's copy of a replicated application. Other threads may use it for reads and writes while it executes the log.
 pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
     canary: Mutex<Option<Canary<A>>>,
-    /// Creating a new object with the application's factory has modified the live state.
+    /// True if the application's factory modified the live state while it created a new state object.
     is_cleared: AtomicBool,
     pub(super) traits: Traits,
     /// The highest version of the set that this member's state has ever had.
     version: AtomicU32,
-    /// The earliest time for the next routine digest. The limit does not apply to a digest that is demanded, or needed for comparison with
-    /// the log.
+    /// The earliest time for the next routine digest. A digest may be computed earlier if an operator or a member is waiting for it, or if
+    /// it must be compared with a digest in the log.
     digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
-    /// The clients have their own lock, so that submitting a write does not wait for the application.
+    /// The table of clients. It has its own lock, so that submitting a write does not wait for the application.
     clients: RwLock<Clients>,
     recent: Recent,
     saver: Mutex<Saver>,
@@ -89,7 +89,8 @@ pub struct Core<A> {
 }
 
 impl<A: Application> Core<A> {
-    /// `create` is `None` for a state on disk. Streams can read the newest decrees, up to `stream_memory` bytes.
+    /// Creates the `Core` for `application`. `create` makes an empty state object, and is `None` for a state on disk. Up to `stream_memory`
+    /// bytes of recent log entries are kept for the streams of applied commands.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
             create: create.map(Arc::from),
@@ -152,10 +153,10 @@ impl<A: Application> Core<A> {
         &self.recent
     }
 
-    /// Executes a decree that has requests, and takes the digest that it asks for.
+    /// Executes a log entry that has requests, and then computes a digest if the entry asks for one.
     ///
     /// # Errors
-    /// When the member must stop. The outcome of each request that was not released is then unknown.
+    /// When the member must stop. The outcome of each request whose answer has not been delivered is then unknown.
     pub fn execute(
         &self,
         vote: &Vote,
@@ -186,7 +187,7 @@ impl<A: Application> Core<A> {
             }
             count += 1;
             callers.hold(done);
-            // A state on disk releases no answer early, because its transaction may still fail.
+            // With a state on disk, no answer is delivered before the end of the batch, because the transaction may still fail.
             if count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
                 callers.release();
             }
@@ -194,8 +195,8 @@ impl<A: Application> Core<A> {
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         state.is_torn = true;
-        // A failure ends this member's term as leader. `clients` may then hold answers from a failed transaction, and a leader would return
-        // them for repeated requests.
+        // If applying fails, this member must stop acting as leader. `clients` may hold answers from the failed transaction, and a leader
+        // would return those answers for duplicate requests.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
             if head.time < state.time {
                 self.clients.write().keys.turn_back(state.time.0 - head.time.0);
@@ -255,7 +256,7 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Passes a batch to the application. If a command fails, the error and the execution file both name that command [V7-52].
+    /// Passes a batch to the application. If a command fails, the error and the file `execution.txt` both name that command [V7-52].
     fn apply(
         &self,
         state: &mut State<A>,
@@ -265,7 +266,7 @@ impl<A: Application> Core<A> {
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
         let is_traced = service.execution_record.begin(decree);
-        // If the application fails before the first command, no command is recorded as unfinished.
+        // If the application fails before the first command, the failure is not attributed to any command.
         let mut applying = |index: Option<u32>| {
             unfinished =
                 Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
@@ -319,7 +320,7 @@ impl<A: Application> Core<A> {
         state.answers.publish(applied);
     }
 
-    /// Decides whether this member takes the digest that `decree` asks for, delegates it, or leaves it out [V7-49] [V7-65].
+    /// Decides whether this member computes the digest that is due at `decree`, leaves it to the secondaries, or skips it [V7-49] [V7-65].
     fn due_digest(
         &self,
         decree: Decree,
@@ -349,7 +350,7 @@ impl<A: Application> Core<A> {
     /// Takes a digest of the state. Execution waits meanwhile, but reads do not [V7-49].
     pub fn take_digest(&self, due: DueDigest, host: &impl CoreHost) {
         let service = host.service();
-        // A panic is caught, because otherwise the library's own request would crash every member.
+        // Catch a panic in `digest`. Otherwise a digest request, which the library itself submits, would crash every member.
         let digest = caught(|| self.state.read().application.digest());
         let ended = host.now();
         let took = ended.since(due.since);
@@ -453,8 +454,8 @@ impl<A: Application> Core<A> {
         Ok((clients, state))
     }
 
-    /// Drops the old state before it loads the new one, for a service that has no memory for two states. Reads wait meanwhile, and an error
-    /// leaves an empty object.
+    /// Drops the old state and then loads the new one, for a service that lacks the memory for two states. Reads wait meanwhile. If the
+    /// load fails, the state is left empty.
     fn load_instead(
         &self,
         create: &dyn Fn() -> A,
@@ -472,7 +473,8 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Creates the `Canary` from the application's first state object, before any other object exists.
+    /// Creates the `Canary`, which detects shared data, from the application's first state object. Runs before any other state object
+    /// exists.
     fn keep_witness(&self) {
         if self.objects == Objects::OneAtATime {
             return;
@@ -518,10 +520,10 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Checks that the live state is unharmed after a call of `proof`.
+    /// Checks that the live state was not changed when `proof` created a new state object.
     ///
     /// # Errors
-    /// When the factory has changed the live state. The member must stop.
+    /// When the application's factory has changed the live state. The member must stop.
     pub fn check_intact(&self) -> io::Result<()> {
         if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
     }
@@ -552,7 +554,8 @@ impl<A: Application> Core<A> {
         saver.save(into, |into| state.application.save(into))
     }
 
-    /// The whole state, to be written while execution continues. `None` if the application cannot do that.
+    /// Returns a snapshot of the whole state, which can be written while execution continues. `None` if the application does not support
+    /// snapshots.
     pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
         let saver = self.saver.lock().clone();
@@ -563,8 +566,8 @@ impl<A: Application> Core<A> {
     }
 }
 
-/// Compares the state with the digests recorded in this decree. Runs before the batch is applied, so that a store saves the result in the
-/// same transaction as the decree's position [V7-58].
+/// Compares the state with the digests that the log entry `vote` contains. Runs before the batch is applied, so that a store saves the
+/// result in the same transaction as its new log position [V7-58].
 fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
     let applied = &mut *service.applied.lock();
     for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {

@@ -19,14 +19,14 @@ use crate::shared::StoredVerdict;
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
-/// The length of note 0, the header entry in the store, without the `StoredVerdict` at its end.
+/// The length of the header entry in the store's metadata (key 0), without the `StoredVerdict` at its end.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
-/// Note 1 (the full table of clients) is rewritten when the store has `MAX_NOTES` notes, or when the later, incremental notes exceed its
-/// size by `MAX_EXCESS_BYTES`.
+/// The full table of clients in the store is rewritten when the store has `MAX_NOTES` metadata entries, or when the incremental entries
+/// together exceed the table's size by `MAX_EXCESS_BYTES`.
 const MAX_NOTES: u32 = 4096;
 const MAX_EXCESS_BYTES: usize = 64 << 10;
 
-/// Values that the application must store under their keys, replacing earlier values.
+/// The library's metadata, as key-value pairs that the application must store. Each value replaces any earlier value under the same key.
 #[derive(Debug, Default)]
 #[must_use = "a restart needs them"]
 pub struct Notes(Vec<(u32, Vec<u8>)>);
@@ -48,7 +48,8 @@ pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 pub struct Notebook {
     /// The highest key among the valid metadata entries in the store.
     last: u32,
-    /// The size of the full table of clients in the store (note 1), and the total size of the incremental notes after it.
+    /// The sizes of two parts of the store's metadata: the full table of clients (`base`), and all incremental entries after it (the next
+    /// field).
     base: usize,
     later: usize,
     /// The answers of the present batch.
@@ -57,7 +58,7 @@ pub struct Notebook {
     pub(super) verdict: StoredVerdict,
 }
 
-/// Reads note 0, the header entry in the store: the position, the time, and the highest valid key.
+/// Reads the header entry (key 0) of the store's metadata. Returns the position, the time, and the highest valid metadata key.
 pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
     let Some(head) = note(0)? else { return Ok(Default::default()) };
     let mut head =
@@ -69,7 +70,7 @@ fn unreadable_head() -> io::Error {
     io::Error::other("note 0 is damaged, or of a later release")
 }
 
-/// Reads the `StoredVerdict` at the end of note 0, the header entry in the store. Earlier releases do not write that part.
+/// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. Earlier releases do not write that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let (applied_by, record) =
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
@@ -83,8 +84,8 @@ fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted, is_certain })
 }
 
-/// Reads the position of a store from its metadata entries (notes). An empty store has no notes, and an all-zero note 0
-/// marks an unfinished load.
+/// Reads the position of a store from its metadata entries. An empty store has no such entries. A header entry (key 0) whose values are all
+/// zero marks an unfinished load.
 pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
     let head = read_head(note)?;
     Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
@@ -121,7 +122,7 @@ impl Notebook {
         write_key(key, time, answer, &mut self.answers).expect("memory takes it");
     }
 
-    /// Forces the next write to store the rules and all clients in full (note 1). Needed after any change other than a new answer.
+    /// Forces the next write to store the `Rules` and the full table of clients. Call this after any change other than a new answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
     }
@@ -135,7 +136,8 @@ impl Notebook {
         clients: &Clients,
     ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
-        // With many idempotency keys, the full table (note 1) is large. So more incremental notes are allowed before it is rewritten.
+        // With many idempotency keys, the full table of clients and keys is large. So allow more incremental metadata entries before
+        // rewriting that table.
         let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
         let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + MAX_EXCESS_BYTES;
         if self.is_outdated || (is_full && !answers.is_empty()) {

@@ -11,10 +11,10 @@ use crate::execution::Proof;
 /// Describes whether several instances of the application's state may exist at once, and whether they may share data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Objects {
-    /// The program expects only one object at a time, so its checkpoints are not verified by a test load.
+    /// The program expects only one state object to exist at a time, so checkpoints are not verified by loading them into a second object.
     #[default]
     OneAtATime,
-    /// The factory captures data, which all objects may share.
+    /// The application's factory is a closure with captured data, so the state objects that it creates may share that data.
     MayShare,
     /// The factory closure captures no data that the objects could share.
     Separate,
@@ -26,7 +26,7 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
-/// Makes the check that verifies a state's checkpoint. `expected` is the state's digest, if it has one.
+/// Creates the check that verifies a checkpoint of a state. `expected` is the state's digest, if it has one.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: Option<u64>,

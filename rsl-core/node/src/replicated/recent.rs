@@ -10,7 +10,7 @@ use rsl_core_protocol::wire::Vote;
 use super::answers::Encoded;
 use super::{Kind, Position, Request, Time};
 
-/// The bytes that each decree counts against the limit, in addition to its own size.
+/// The number of bytes that each buffered log entry counts against the memory limit, in addition to its own size.
 const OVERHEAD: usize = 512;
 
 /// The number of requests between two stored offsets. A reader that begins inside a decree has to skip fewer requests than this.
@@ -100,7 +100,7 @@ impl Recent {
         }
     }
 
-    /// Forgets all decrees, because the application has loaded the state after this decree.
+    /// Empties the buffer, because the application has loaded a state that includes everything up to `decree`.
     pub(super) fn restart(&self, decree: Decree) {
         let oldest = if decree == Decree::ZERO { Position::default() } else { Position::after(decree) };
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };

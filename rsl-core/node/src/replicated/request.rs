@@ -18,13 +18,14 @@ const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
-/// A request of kind `ALARM` with one of these markers in place of a command asks for a digest. An earlier release
-/// treats it as a plain alarm.
+/// A request of kind `ALARM` that holds one of these markers instead of a command asks the members to compute a digest. An earlier release
+/// ignores the marker.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// A request of kind `ALARM` that holds this prefix and a position orders the members to skip the command at that position.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// A request of kind `ALARM` with this prefix records a digest. Release 1.1.0 treats the long form of such a record as a plain alarm.
+/// A request of kind `ALARM` with this prefix holds a `DigestRecord`. Release 1.1.0 reads only the short encoding of a `DigestRecord`, and
+/// treats the long encoding as a plain alarm.
 const DIGEST: &[u8] = b"RSLAGREE";
 /// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no check for unknown fields.
 const READABLE: &[u8] = b"RSLKNOWN";
@@ -33,10 +34,10 @@ const SEAL: u8 = b' ';
 /// This bit is set in a request's kind byte if a timestamp follows that byte.
 const TIMED: u8 = 0x80;
 
-/// A request that can be repeated without being executed twice.
+/// Identifies a request, so that it can be repeated without being executed twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestId {
-    /// The client. Each client chooses another number, for instance a random one.
+    /// The client's id. Each client must choose a unique number, for instance a random one.
     pub client: u64,
     /// The request's sequence number, which must increase with each request of the client. Only the answer to the client's last request is
     /// kept. If a set may see more than a million clients in total, each client should start numbering at the current time in microseconds;
@@ -44,12 +45,13 @@ pub struct RequestId {
     pub number: u64,
 }
 
-/// The idempotency key of a request. The request carries the limits for its key, so the members' settings may differ.
+/// The idempotency key of a request. The request also carries the retention period and the memory limit, so all members treat the key alike
+/// even if their settings differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
-    /// A hash of the bytes that the client has chosen.
+    /// A hash of the idempotency key that the client has chosen.
     pub hash: [u64; 2],
-    /// For how many microseconds the set keeps the key.
+    /// How long the set keeps the idempotency key, in microseconds.
     pub retention: u64,
     /// The memory limit, in bytes, for all idempotency keys and their answers.
     pub memory: u64,
@@ -58,7 +60,7 @@ pub struct Key {
     pub turned_back: u64,
 }
 
-/// A time of the log, in microseconds since 1970.
+/// A timestamp in the log, in microseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
 
@@ -73,7 +75,7 @@ impl Time {
         Time(u64::try_from(time.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX))
     }
 
-    /// The time of this vote's batch, if `self` is the time of the previous batch. Malformed requests are ignored.
+    /// Returns the time of the batch in the given log entry. `self` must be the time of the previous batch. Malformed requests are ignored.
     #[must_use]
     pub fn after(self, vote: &Vote) -> Time {
         Head::of(vote, self).time
@@ -96,24 +98,24 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A command that is applied as often as it is in the log.
+    /// A command without duplicate detection. It is applied each time that it appears in the log.
     Command,
-    /// A command that is applied at most once. The leader does not propose it if the client's record was evicted.
+    /// A command that is applied at most once. The leader does not propose it if the client was evicted from the table of clients.
     Numbered(RequestId),
-    /// Like `Numbered`, but any member may submit it. Whether the client's record was evicted is checked during execution.
+    /// Like `Numbered`, but any member may submit it. Execution checks whether the client was evicted from the table of clients.
     Checked(RequestId),
     /// A command with an idempotency key. Duplicates are not applied until the key expires. The request always has a timestamp.
     Keyed(Key),
     /// Every member takes a checkpoint after this request's decree.
     Checkpoint,
-    /// The request only carries a time.
+    /// The request carries only a timestamp, and no command.
     Alarm,
     /// The members take a digest of their state after this request's decree.
     Check {
         /// An operator or a member waits for the digest, so no member skips it to save time.
         is_demanded: bool,
     },
-    /// Raises the set's version of the service to this value from this decree on. A higher version stays unchanged.
+    /// Raises the set's service version to this value, starting with this decree. Has no effect if the set's version is already higher.
     Version(u32),
     /// The request's time replaces the time of the set, even if it is earlier.
     ResetTime,
@@ -122,7 +124,8 @@ pub enum Kind {
     Skip(Position),
     /// Records the digest that members have computed after an earlier decree.
     Digest(DigestRecord),
-    /// The commands up to this decree need no check for unknown fields. In a service with a digest, the recorded digests have this effect.
+    /// Declares that the commands up to this decree need no check for unknown fields. A service with a digest does not use this request,
+    /// because each digest in the log has the same effect.
     Readable(Decree),
 }
 
@@ -130,15 +133,15 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) time: Time,
-    /// The highest version that the requests name.
+    /// The highest service version that any `Kind::Version` request in the entry sets.
     pub(super) version: u32,
     /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save time.
     pub(super) check: Option<bool>,
-    /// True if at least one request is a `Digest` or `Readable` record.
+    /// True if at least one request is of kind `Digest` or `Readable`.
     pub(super) has_records: bool,
-    /// True if all requests are `Digest` or `Readable` records.
+    /// True if every request is of kind `Digest` or `Readable`.
     pub(super) only_records: bool,
-    /// At least one command is marked for the check for unknown fields.
+    /// True if at least one command is flagged to be checked for unknown fields.
     pub(super) is_sealed: bool,
 }
 
@@ -219,7 +222,7 @@ impl Kind {
         }
     }
 
-    /// The position that this request orders to skip, if any. Returns quickly for all other requests.
+    /// If this is a `Skip` request, returns the position of the command to skip. Returns `None` quickly for all other requests.
     #[inline]
     pub(crate) fn skip_in(request: &[u8]) -> Option<Position> {
         let (decree, index) = request.strip_prefix(&[ALARM])?.strip_prefix(SKIP)?.split_first_chunk()?;

@@ -1,4 +1,4 @@
-//! The version of a set and the commands that it has skipped. Both are a part of the replicated state.
+//! The service version that a set uses, and the commands that the set has skipped. Both are part of the replicated state.
 
 use std::io::{self, Read, Write};
 
@@ -8,8 +8,8 @@ use rsl_core_storage::SAVED_BY;
 
 use super::{Clients, Position, Time};
 
-/// Begins the checkpoint section with the rules, which precedes the clients. Default rules are left out, so that
-/// earlier releases can read the checkpoint.
+/// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is left out if the `Rules` have
+/// their default value, so that earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.
@@ -22,7 +22,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Writes the beginning of a checkpoint.
+    /// Writes the `Rules` at the beginning of a checkpoint. Writes nothing if they have the default value.
     pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         if *self == Rules::default() {
             return Ok(());

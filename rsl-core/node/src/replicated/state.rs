@@ -1,4 +1,4 @@
-//! The replicated state: an application in memory or on disk, with the time, the rules and the position that belong to it.
+//! The replicated state: an application in memory or on disk, together with its time, its `Rules` and its log position.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -95,7 +95,7 @@ impl<A: Application> State<A> {
     /// Applies a decree's time, version and skipped commands to the state, before the decree's batch is applied.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
         if head.time < self.time {
-            // Resetting the time shifts the clock of the idempotency keys, so the stored table of keys (note 1) must be rewritten.
+            // Setting the time back shifts the clock by which idempotency keys expire, so the table of keys in the store must be rewritten.
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
         (self.decree, self.time) = (decree, head.time);
@@ -142,7 +142,7 @@ impl<A: Application> State<A> {
         self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
     }
 
-    /// Stores a digest from the log that matches the current state.
+    /// Writes `record`, a digest from the log that matches the current state, to the store's metadata. Does nothing for a state in memory.
     pub(super) fn store_covering(
         &mut self,
         record: DigestRecord,
@@ -172,7 +172,7 @@ impl<A: Application> State<A> {
         read_position(&|key| store.note(key)).map(Some)
     }
 
-    /// Loads a checkpoint at this position, and returns its clients. Without a checkpoint, a state on disk stays as it is.
+    /// Loads a checkpoint at this position, and returns its table of clients. Without a checkpoint, a state on disk stays as it is.
     pub(super) fn load(
         &mut self,
         from: Option<&mut dyn Read>,

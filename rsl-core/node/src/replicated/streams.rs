@@ -1,7 +1,7 @@
-//! The streams of an application's `save` and `load`. They fail when the replica ends, so that a shutdown does not wait
-//! for a whole save or load.
+//! The streams of an application's `save` and `load`. They fail when the replica ends, so that a shutdown does not wait for a whole save or
+//! load.
 //!
-//! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The call has failed all the same.
+//! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The `save` or `load` still counts as failed.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -71,7 +71,8 @@ impl Saver {
         }
     }
 
-    /// Calls the application's `save`, and [records](Self::note) the result unless the stream itself has failed.
+    /// Calls the application's `save`, and [remembers](Self::note) whether it failed. A failure of the stream `into` is not blamed on the
+    /// application.
     pub(super) fn save(
         &self,
         into: &mut dyn Write,

@@ -14,8 +14,8 @@ use crate::{Refused, ServiceState};
 /// callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
 
-/// Identifies one period of this member's leadership. A pending call compares terms, because the member may have lost and regained
-/// leadership before the call is polled.
+/// Identifies one period of this member's leadership. A pending call checks that the term is unchanged, because the member may have lost
+/// and regained leadership before the call is polled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term(u64);
 
@@ -23,7 +23,7 @@ pub struct Term(u64);
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     is_recovered: AtomicBool,
-    /// How often this member has stopped leading.
+    /// The number of times that this member has stopped being the leader.
     ended_terms: AtomicU64,
 }
 
@@ -39,9 +39,9 @@ pub enum TooEarly {
     },
     /// The command needs a timestamp, and this member has not received the clock readings of a majority.
     Clocks,
-    /// The command has an idempotency key, and some member may be unable to read keys.
+    /// The command has an idempotency key, and some member may run a release that does not support such keys.
     Keys {
-        /// Waiting may help, because no member is known to lack support for idempotency keys.
+        /// True if waiting may help, because no member is known to lack support for idempotency keys.
         may_come: bool,
     },
 }
@@ -51,7 +51,8 @@ pub enum TooEarly {
 pub enum Submission<Answer, Call> {
     /// This member is not the leader.
     NotLeader,
-    /// The member has not yet executed the requests of earlier leaders. Try again when it has, or when its term has ended.
+    /// The new leader has not yet executed the requests of earlier leaders. Try again once it has executed them, or is no longer the
+    /// leader.
     Recovering,
     /// The request is a duplicate, or may be one, so it is not added to the log.
     Known(Result<Answer, NoAnswer>),
@@ -81,7 +82,8 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Whether [`admit`](Self::admit) would pass a command unchanged and without a time. This is the usual case, and needs no lock.
+    /// Whether [`admit`](Self::admit) would accept a command unchanged, without adding a timestamp. This is the usual case, and needs no
+    /// lock.
     #[inline]
     pub fn admits_as_it_is(&self, needs: u32, kind: Kind) -> bool {
         needs <= self.version() && !self.keeps_time() && !matches!(kind, Kind::Keyed(_))
@@ -91,7 +93,8 @@ impl<A: Application> Core<A> {
     /// for its request. `clocks` reads the wall clock, and the node's monotonic clock.
     ///
     /// # Errors
-    /// When the command may not enter the log yet. The version never falls, so a command that passes is also valid in the log [V7-53].
+    /// When the command may not enter the log yet. The set's version never decreases, so a command that passes this check is still valid
+    /// when it reaches the log [V7-53].
     pub fn admit(
         &self,
         (needs, kind): (u32, Kind),
@@ -106,7 +109,8 @@ impl<A: Application> Core<A> {
                     && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
             });
         } else if has_key && !service.knows_keys.load(Ordering::Acquire) && !self.clients().keys.is_on() {
-            // The first key in the log enables keys for the set, and stops any member that cannot read them [V7-62].
+            // The first idempotency key in the log enables such keys for the whole set, and stops any member whose release does not support
+            // them [V7-62].
             return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
         } else if self.admits_as_it_is(needs, kind) {
             return Ok((kind, None));
@@ -123,7 +127,7 @@ impl<A: Application> Core<A> {
         Ok((Kind::Keyed(key), Some(time)))
     }
 
-    /// The key of a request that is about to be written.
+    /// Creates the idempotency key for a request that is about to be submitted.
     pub fn key(&self, hash: [u64; 2], retention: u64, memory: u64) -> Key {
         Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
     }
@@ -162,8 +166,8 @@ impl<A: Application> Core<A> {
     /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all attempts.
     ///
     /// # Errors
-    /// When the client's record was evicted. That must be checked here as well as in execution, because the members may disagree on which
-    /// clients were evicted before the first request of [`Kind::Checked`].
+    /// When the client was evicted from the table of clients. That must be checked here as well as in execution, because the members may
+    /// disagree on which clients were evicted before the first request of [`Kind::Checked`].
     pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
         if let Kind::Checked(id) = kind {
             forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
@@ -182,9 +186,10 @@ impl Kind {
 /// Why one attempt of a forwarded write has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The replica has returned the write before a leader accepted it, for instance to restart in place.
+    /// The local replica aborted the write before any leader accepted it, for instance because the replica restarts within the same
+    /// process.
     NotTaken,
-    /// The write was refused for another reason, and is never executed.
+    /// The write was refused, for example because the queue is full. It will never be executed.
     Refused,
     /// The write may still be executed.
     Unknown,
@@ -216,7 +221,7 @@ pub enum Next {
 /// The attempts of one forwarded write.
 #[derive(Clone, Debug)]
 pub struct Retries {
-    /// The write has a number or a key, so a retry cannot apply it twice.
+    /// True if the write has a request number or an idempotency key, so that a retry cannot apply it twice.
     is_once: bool,
     timeout: Duration,
     may_be_executed: bool,
@@ -228,7 +233,7 @@ impl Retries {
         self.timeout.saturating_sub(elapsed)
     }
 
-    /// Decides what follows an attempt that has failed `elapsed` after the write began.
+    /// Decides what to do after a failed attempt to forward a write. `elapsed` is the time since the write began.
     pub fn failed(&mut self, failure: Failure, elapsed: Duration) -> Next {
         let has_time = elapsed < self.timeout;
         match failure {

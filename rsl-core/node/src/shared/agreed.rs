@@ -5,7 +5,7 @@ use crate::types::Decree;
 /// How a build computes the digest of its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DigestKind {
-    /// The version of the build, and the oldest version that computes the same digest.
+    /// `version` is the service version of this build. `since` is the oldest service version that computes the same digest.
     pub(crate) version: u32,
     pub(crate) since: u32,
     /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
@@ -18,7 +18,7 @@ impl DigestKind {
         self.scheme == other.scheme && self.since.max(other.since) <= self.version.min(other.version)
     }
 
-    /// Whether this build must reproduce the recorded digest.
+    /// Whether this build computes its digest in the same way as the log's digest `record`, and must therefore match it.
     pub(crate) fn is_bound_by(self, record: DigestRecord) -> bool {
         self.scheme == record.scheme && (self.since..=self.version).contains(&record.since)
     }
@@ -33,7 +33,7 @@ pub enum Basis {
     /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees with it. Neither digest is
     /// declared correct, but members with newer builds report that they are not ready.
     OlderBuild(u32),
-    /// This is the digest of the member that an operator has chosen.
+    /// The digest comes from the member whose state an operator has chosen as correct.
     Operator,
 }
 
@@ -53,7 +53,8 @@ pub struct DigestRecord {
 }
 
 impl DigestRecord {
-    /// The length of the short form of a record, which release 1.1.0 can read. That form holds a majority's digest with scheme 0.
+    /// The length of the short encoding of a `DigestRecord`, which release 1.1.0 can read. It is used if `basis` is `Basis::Majority` and
+    /// `scheme` is 0.
     const SHORT: usize = 20;
 
     pub(crate) fn encode(self) -> Vec<u8> {
@@ -90,7 +91,8 @@ impl DigestRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) record: DigestRecord,
-    /// If true, the member neither serves nor leads. If false, it only disagrees with an older build, and serves without being ready.
+    /// If true, the member neither serves clients nor leads. If false, its digest only differs from an older build's, and the member keeps
+    /// serving but reports that it is not ready.
     pub(crate) stops: bool,
 }
 
@@ -108,29 +110,30 @@ pub(crate) struct StoredVerdict {
     pub(crate) is_certain: bool,
 }
 
-/// How the state compares with the digests in the log since it was loaded.
+/// The results of comparing the state with the digests in the log, since the state was loaded.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
     /// How this build computes its digest. `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
-    /// The decree of the last executed digest record, including records that this build need not match.
+    /// The decree of the last digest in the log that execution has processed, even if this build need not match that digest.
     executed: Decree,
-    /// `expected` is the newest digest from a majority or an operator. `objection` is a later digest from an older build that disagrees
-    /// with a newer build. Execution may not have reached either decree yet.
+    /// `expected` is the newest digest in the log that a majority or an operator has declared correct. `objection` is a later digest, from
+    /// an older build that disagrees with a newer build. Execution may not have reached the decree of either digest yet.
     expected: Option<DigestRecord>,
     objection: Option<DigestRecord>,
     /// The decree of the newest digest that was found in the log at startup. The replay takes no digests before that decree.
     at_start: Decree,
-    /// The last record with which the state was compared.
+    /// The last digest from the log with which the state was compared.
     compared: Option<DigestRecord>,
-    /// The decree of the newest digest that the state has matched, or need not match. Only digests from a majority or an operator count.
+    /// The decree of the newest digest in the log that the state has matched, or that this build is not required to match. A digest counts
+    /// only if a majority or an operator has declared it correct.
     pub(crate) reproduced: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
-    /// The build had matched an earlier digest before it contradicted a later one. So the fault is in the state, not in the
-    /// digest function.
+    /// True if the state matched one digest in the log and then, with the same build, failed to match a later one. The fault is then in the
+    /// state, not in the digest function.
     is_certain: bool,
-    /// True if the mismatch was loaded from the store at startup. A previous build's digest function may then be the cause.
+    /// True if the digest mismatch was loaded from the store at startup. A previous build's digest function may then be the cause.
     is_inherited: bool,
     /// The highest service version that has applied commands since the state last matched a digest. A state on disk persists this value, so
     /// that after a rollback the older build is not blamed for the newer build's errors.
@@ -138,7 +141,7 @@ pub(crate) struct Agreement {
     /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded digest is ignored.
     pub(crate) is_chosen: bool,
     /// A checkpoint is needed at this decree or later. An operator declared the state at this decree correct, and a replay might not
-    /// reproduce it.
+    /// reproduce that state.
     pub(crate) to_save: Decree,
 }
 
@@ -160,30 +163,30 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// Returns the newest digest from a majority or an operator. Returns `None` if that digest was logged before startup, or belongs to a
-    /// decree after `now`.
+    /// Returns the newest digest in the log that a majority or an operator has declared correct. Returns `None` if that digest was logged
+    /// before startup, or belongs to a decree after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
             .filter(|record| self.at_start < record.decree && record.decree <= now)
             .map(|record| record.digest)
     }
 
-    /// Whether an older build has recorded a digest that differs from a newer build's, and neither a majority nor an
-    /// operator has settled that yet.
+    /// Whether the log has a digest from an older build that differs from a newer build's digest, and neither a majority nor an operator
+    /// has decided which is correct.
     pub(crate) const fn is_disputed(&self) -> bool {
         self.objection.is_some()
     }
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let record = self.contradicted.filter(|_| !self.is_chosen)?;
-        // A mismatch with an older build's digest does not stop a newer build. But if this build is not newer, its store was written by a
-        // build that has been rolled back, so the member stops.
+        // A mismatch with an older build's digest does not stop a newer build. If this build is not newer, the mismatch comes from a newer
+        // build that wrote the store and was then rolled back. In that case the member stops.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
         Some(Verdict { record, stops: !waits })
     }
 
-    /// Registers a digest record from the log, whose decree the state may not have reached yet. If a decree has two
-    /// records, the first counts.
+    /// Registers a digest from the log, for comparison with the state. The state may not have reached the digest's decree yet. If the log
+    /// has two digests for one decree, only the first counts.
     pub(crate) fn expect(&mut self, record: DigestRecord) {
         if record.decree <= self.newest_expected() || !self.is_bound_by(record) {
             return;
@@ -194,7 +197,7 @@ impl Agreement {
         }
     }
 
-    /// Called when the starting replica has read the digest records in its log.
+    /// Remembers the decree of the newest digest that is in the log at startup. Called after the replica has scanned its log for digests.
     pub(crate) fn begin_replay(&mut self) {
         self.at_start = self.newest_expected();
     }
@@ -209,7 +212,7 @@ impl Agreement {
         }
     }
 
-    /// Compares a new digest of the state with the record for its decree, if that record is already known.
+    /// Compares a newly computed digest of the state with the log's digest for the same decree, if the log's digest is already known.
     pub(crate) fn take_digest(&mut self, decree: Decree, digest: u64) {
         if let Some(record) =
             [self.expected, self.objection].into_iter().flatten().find(|record| record.decree == decree)
@@ -218,7 +221,8 @@ impl Agreement {
         }
     }
 
-    /// Executes a digest record. `digest` is this member's own digest at the record's decree, if it has taken that digest.
+    /// Handles a digest in the log when execution reaches it. `digest` is this member's own digest at `record.decree`, if this member has
+    /// computed one.
     pub(crate) fn execute(&mut self, record: DigestRecord, digest: Option<u64>) {
         if record.decree <= self.executed {
             return;
@@ -284,7 +288,8 @@ impl Agreement {
             .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
     }
 
-    /// Restores the `StoredVerdict` of a state on disk. Returns the decree of a recorded digest that the loaded state must match.
+    /// Restores the result of the digest comparison that a state on disk has saved. Returns the decree of a digest in the log that the
+    /// loaded state must match, if any.
     pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
         self.applied_by = self.applied_by.max(stored.applied_by);
         // A new way to compute the digest does not repair a state.

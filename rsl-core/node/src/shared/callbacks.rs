@@ -25,7 +25,7 @@ pub struct CallbackLock {
     replica: Arc<u8>,
 }
 
-/// Marks the thread as inside a callback until it is dropped.
+/// A guard that marks the thread as being inside a callback. Dropping the guard removes the mark.
 #[derive(Debug)]
 pub struct Inside(());
 

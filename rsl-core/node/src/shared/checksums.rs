@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::types::Decree;
 
-/// The number of checksums that are kept per level. A level holds the decrees that are odd multiples of one power of two.
+/// The number of checksums that are kept in each group (level). Checksums are grouped by the number of trailing zero bits of their decree.
 const SUMS_PER_LEVEL: usize = 32;
 /// The approximate number of checksums in a sample, chosen so that the message fits into one Ethernet frame.
 const SAMPLE_SIZE: usize = 64;
@@ -75,17 +75,19 @@ impl Checksums {
         self.first
     }
 
-    /// The last decree.
+    /// The last decree that the running checksum covers.
     pub(crate) const fn last(&self) -> Decree {
         self.last.0
     }
 
-    /// The checksums to send to another member, in ascending order: the first checksum, and the oldest and newest checksums of each level.
+    /// The checksums to send to another member, in order of decree: the initial checksum, and the oldest and the newest few of each group
+    /// in `levels`.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.sample_of(SAMPLE_SIZE)
     }
 
-    /// Like [`sample`](Self::sample) with about `size` checksums, but at least two of each level.
+    /// Like [`sample`](Self::sample), but returns about `size` checksums. The oldest and the newest checksum of each group in `levels` are
+    /// always included.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
         let each = (size / levels().count().max(1)).max(2) - 1;
@@ -128,7 +130,7 @@ pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u6
     (last > first).then(|| Comparison::Same(first.next(), last))
 }
 
-/// Whether the samples of two members show that their executions differ.
+/// Whether the checksum samples of two members show that the members have diverged.
 #[must_use]
 pub fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
     let own = |decree| one.binary_search_by_key(&decree, |(at, _)| *at).ok().map(|place| one[place].1);

@@ -16,8 +16,8 @@ pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 /// runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
-/// The furthest that a trusted clock may be ahead of the known lower bound for the time. The limit applies until a majority of the clocks
-/// has agreed. Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
+/// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of the earliest possible current
+/// time. Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
 /// The offset of a wall clock from this replica's monotonic clock, in microseconds.
@@ -46,13 +46,13 @@ pub(crate) struct MajorityClock {
     high: Option<Offset>,
     /// See [`LatestClock`].
     latest: Option<Offset>,
-    /// Another member has reported this value, because this replica has not received the clocks of a majority itself.
+    /// True if the value was taken from another member's report, because this replica lacks clock readings from a majority.
     pub(crate) is_hearsay: bool,
 }
 
 impl MajorityClock {
-    /// Computes the bounds from the other voters' clocks. The local clock has the weight of `own` voters. Returns `None` if the total is
-    /// below `quorum`.
+    /// Computes the bounds for the majority's time from the other voters' clocks. The local clock counts as `own` clocks. Returns `None` if
+    /// there are fewer than `quorum` clocks in total.
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();

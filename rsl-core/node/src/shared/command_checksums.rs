@@ -1,5 +1,5 @@
-//! The running checksum of the answers after each of the newest commands. It finds the first command in a range of decrees that two
-//! members have answered differently [V7-49].
+//! Keeps a running checksum of the application's answers, with one value for each recent command. Two members compare these values to
+//! find the first command that got different answers [V7-49].
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,8 @@ use crate::engine::Limits;
 use crate::replicated::Position;
 use crate::types::Decree;
 
-/// The number of intervals in a sample. With 64, three exchanges of samples can single out any of the kept commands.
+/// The number of intervals into which a sample of checksums divides a range of commands. With 64, two members need three exchanges of
+/// samples to narrow a difference down to one command.
 pub(crate) const SAMPLE_PARTS: usize = 64;
 
 /// The commands after the first position, up to and including the second.
@@ -18,7 +19,7 @@ const fn end_of(decree: Decree) -> Position {
     Position { decree, index: u32::MAX }
 }
 
-/// The commands of these decrees.
+/// Returns the span of all commands in the decrees from `first` to `last`, inclusive.
 pub(crate) const fn span_of((first, last): (Decree, Decree)) -> Span {
     (end_of(first.previous()), end_of(last))
 }
@@ -35,7 +36,7 @@ impl Entry {
 
 #[derive(Debug, Default)]
 pub(crate) struct CommandChecksums {
-    /// The checksums, in ascending order. The first entry only marks the beginning.
+    /// The checksums, in order of position. The first entry only marks where the covered range begins.
     entries: VecDeque<Entry>,
     /// The last decree whose commands have all been added.
     reached: Decree,
@@ -75,7 +76,8 @@ impl CommandChecksums {
         Some(self.entries[last].2)
     }
 
-    /// The running checksums at both ends of a span and at equal steps between them. Empty if a part of the span is not kept.
+    /// The running checksums at both ends of a span and at equal steps between them. Empty if the checksums for any part of the span are
+    /// not available.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
         let (first, end) = (self.count(from), self.count(to));
         let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(SAMPLE_PARTS).max(1));

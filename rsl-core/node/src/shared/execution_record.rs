@@ -1,5 +1,5 @@
-//! Records in the directory the last applied decree and the command that the application has not finished. So an operator can skip that
-//! command, but never an applied one [V7-52].
+//! Maintains the file `execution.txt`, which names the last applied decree and any command in which the application failed. The file lets
+//! an operator skip the failed command, but never a command that was applied [V7-52].
 //!
 //! A panic or an error is recorded when it happens. But an application may also crash the whole process. So a starting replica sets a flag
 //! in the file while it executes its log. If the replica finds that flag when it next starts, it records each command before applying it.
@@ -20,7 +20,8 @@ use crate::types::Decree;
 
 #[derive(Default)]
 pub(crate) struct ExecutionRecord {
-    /// The last decree that the application has applied, and the last such decree that was written to the file.
+    /// `applied` is the last decree that the application has applied. `written` is the last value of `applied` that was written to the
+    /// file.
     applied: AtomicU64,
     written: AtomicU64,
     /// The starting replica is still executing its log, which ends with the decree `end_of_start`.
@@ -36,8 +37,8 @@ struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,
-    /// True if each command is recorded before it is applied, because the replica last failed in a command or during startup. A command
-    /// that is already in the file is not overwritten until execution reaches its decree.
+    /// True if each command's position is written to the file before the command is applied. This is done if the replica last failed in a
+    /// command or during startup. A position that is already in the file is kept until execution reaches its decree.
     is_tracing: bool,
 }
 
@@ -48,7 +49,7 @@ impl fmt::Debug for ExecutionRecord {
 }
 
 impl ExecutionRecord {
-    /// Reads the execution file that the replica wrote before it last stopped.
+    /// Reads `execution.txt`, in which the replica recorded how far it had applied the log before it last stopped.
     pub(crate) fn open(&self, disk: &Arc<dyn Disk>, directory: &Path) {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
@@ -71,7 +72,7 @@ impl ExecutionRecord {
         self.end_of_start.store(decree.0, SeqCst);
     }
 
-    /// Whether executing a decree may write the execution file. If so, decrees must not be executed on the event loop's thread.
+    /// Whether executing a decree may write the file `execution.txt`. If so, decrees must not be executed on the event loop's thread.
     pub(crate) fn is_watching(&self) -> bool {
         self.is_starting.load(SeqCst)
     }
@@ -86,12 +87,13 @@ impl ExecutionRecord {
         decree.0 == self.failed_at.load(SeqCst)
     }
 
-    /// Whether a decree has been applied since the execution file was last written.
+    /// Whether a decree has been applied since `execution.txt` was last written.
     pub(crate) fn has_news(&self) -> bool {
         self.applied.load(SeqCst) > self.written.load(SeqCst)
     }
 
-    /// Called before the application gets a batch. Returns whether each of its commands has to be [recorded](Self::note).
+    /// Called before the application gets a batch. Returns whether the position of each command must be [written to the file](Self::note)
+    /// before that command is applied.
     pub(crate) fn begin(&self, decree: Decree) -> bool {
         let Some(mut file) = self.is_watching().then(|| self.file.lock()).filter(|_| self.is_watching())
         else {
@@ -124,8 +126,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Records that startup has loaded the state at `decree`. If that state already contains the unfinished command, the command's record
-    /// is cleared, so that it can no longer be skipped.
+    /// Records that startup has loaded the state at `decree`. The file may name a command that the application did not finish. If the
+    /// loaded state already includes that command, the command is removed from the file, so that an operator can no longer skip it.
     pub(crate) fn pass(&self, decree: Decree) {
         let mut file = self.file.lock();
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
@@ -143,15 +145,16 @@ impl ExecutionRecord {
         file.directory = None;
     }
 
-    /// Writes the last applied decree. Also ends the startup phase, once the initial log and the recorded unfinished command are executed.
+    /// Writes the last applied decree to the file. Also ends the startup phase, once the replica has executed the log that it had at
+    /// startup, and any command that it left unfinished before the restart.
     pub(crate) fn write_progress(&self, progress: &Progress) {
         let (mut file, executed) = (self.file.lock(), progress.finished());
         let is_through = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
         {
-            // Sync this write if each command was recorded during startup. Otherwise a power failure could restore an old record that shows
-            // an applied command as unfinished.
+            // Sync this write if startup wrote each command's position to the file. Otherwise a power failure could bring back old
+            // contents, which would say that an applied command never finished.
             let is_durable = std::mem::take(&mut file.is_tracing);
             file.note = ExecutionNote::default();
             self.write(&mut file, is_durable);
@@ -160,7 +163,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes the last progress and closes the file. Gives up after a second if a check of the files hangs while it holds the lock.
+    /// Writes the last applied decree and closes the file. Gives up if the file's lock is not free within a second, because a background
+    /// check of the files may hang while holding that lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
             self.has_news().then(|| self.write(&mut file, false));
@@ -168,7 +172,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes the execution file, and ignores errors. Only `rsl skip` needs the file, and that command is refused if the file is missing.
+    /// Writes `execution.txt`, and ignores errors. That is safe because only `rsl skip` needs the file, and `rsl skip` is refused if the
+    /// file is missing.
     fn write(&self, file: &mut NoteFile, is_durable: bool) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);
@@ -179,7 +184,7 @@ impl ExecutionRecord {
 }
 
 impl NoteFile {
-    /// Returns whether the file records an unfinished command after `decree`.
+    /// Returns whether the file names a command after `decree` that the application began to apply but did not finish.
     fn names_later(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }
@@ -195,8 +200,8 @@ impl NoteFile {
                 )
             }
         };
-        // Truncate the old failure reason before writing. Otherwise a crash between the two steps would attach that reason to a command
-        // that has not failed.
+        // Cut the old failure reason off the file before writing the new text. In the opposite order, a crash between the two steps would
+        // attach the old reason to a command that has not failed.
         if file.size()? > text.len() as u64 {
             file.set_len(text.len() as u64)?;
             file.sync()?;

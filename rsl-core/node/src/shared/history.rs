@@ -59,7 +59,7 @@ impl History {
         self.sums.last()
     }
 
-    /// The hash after a decree, if it is known.
+    /// The hash of the log up to and including `decree`, if it is known.
     pub(crate) fn after(&self, decree: Decree) -> Option<u64> {
         let back = usize::try_from(self.last().0.checked_sub(decree.0)?).ok()?;
         self.all.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
@@ -87,7 +87,7 @@ impl History {
             && (first.previous() == Decree::ZERO || self.after(first.previous()) != self.after(last))
     }
 
-    /// The known hashes after these decrees, and the first hash, in ascending order.
+    /// Returns the initial hash, and the hash after each of `decrees` where it is known, in order of decree.
     fn at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
         let decrees = decrees.into_iter().chain([self.sums.first()]);
         let mut hashes: Vec<_> = decrees.filter_map(|decree| Some((decree, self.after(decree)?))).collect();
@@ -96,8 +96,8 @@ impl History {
         hashes
     }
 
-    /// The hashes that this replica reports to others: at the checkpoint, at the last decree, and at that decree rounded
-    /// down to multiples of 4, 16, 64 etc.
+    /// The log hashes that this replica reports to other members. They are taken at the checkpoint's decree, at the last decree, and at the
+    /// last decree rounded down to multiples of 4, 16, 64 and so on.
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
         let rounded =
             (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
@@ -116,8 +116,8 @@ impl History {
         self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
-    /// Drops the hashes before the last membership change from `sample`. Earlier releases do not hash membership changes, so hashes cannot
-    /// be compared across one.
+    /// Removes from `sample` the hashes that precede the last membership change. Earlier releases do not hash membership changes, so hashes
+    /// cannot be compared across such a change.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample

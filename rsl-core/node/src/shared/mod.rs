@@ -43,14 +43,15 @@ use crate::start::Started;
 use crate::types::{Configuration, Decree, MemberId, ProtocolVersion, SetId};
 use crate::wire::Header;
 
-/// The part of a node that any thread may use. Nothing in it blocks on an event: the driver wakes the thread that has work.
+/// The part of a node that any thread may use. None of its methods waits for an event. Instead, the code that runs the node wakes a thread
+/// when there is work for it.
 #[derive(Debug)]
 pub struct NodeState {
     /// The progress of the replica.
     pub progress: Arc<Progress>,
-    /// The requests on their way to the loop.
+    /// The requests that are waiting for the event loop.
     pub request_queue: RequestQueue,
-    /// The work on its way to the application.
+    /// The queue of work that is waiting to be passed to the application.
     pub order: Mutex<ExecutionOrder>,
     /// Keeps callbacks from overlapping.
     pub callbacks: CallbackLock,
@@ -64,10 +65,10 @@ pub struct NodeState {
     pub set_identity: Mutex<Option<SetId>>,
     /// The client address that each member has announced.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
-    /// The most recently announced features of each member in the last proposed change.
+    /// For each member in the last proposed membership change, the feature flags that it most recently announced.
     pub(crate) features: Mutex<std::collections::BTreeMap<crate::types::MemberId, u64>>,
     pub(crate) history: Arc<Mutex<History>>,
-    /// The replica has stopped, because it differs from a majority.
+    /// True if the replica has stopped because it has diverged from a majority of the members.
     pub(crate) differs: AtomicBool,
     allows_saving: AtomicBool,
     /// Why the application cannot continue.
@@ -75,7 +76,8 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// The state before a restore. Chosen votes beyond `execution_limit` bytes wait on disk.
+    /// Creates the shared state of a replica that has not been restored yet. Up to `execution_limit` bytes of committed entries wait for
+    /// execution in memory, and the rest wait on disk.
     #[must_use]
     pub fn new(request_queue: RequestQueue, execution_limit: u64, callbacks: CallbackLock) -> NodeState {
         NodeState {
@@ -123,8 +125,8 @@ impl NodeState {
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a copied state might contain the
-    /// request, but not its answer.
+    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a state that it later copies from another member
+    /// might already include the request's effect, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.has_usable_state() {
             self.request_queue.forward(write)
@@ -133,12 +135,12 @@ impl NodeState {
         }
     }
 
-    /// Called when a decree is executed and its callers have their answers.
+    /// Records that `decree` is fully executed, and that the submitters of its requests have their answers.
     pub(crate) fn finish(&self, decree: Decree) {
         self.service.finish(decree, decree > self.stored.skips_through());
     }
 
-    /// Whether the replica has stopped, because it differs from a majority [V7-47].
+    /// Whether the replica has stopped because it has diverged from a majority of the members [V7-47].
     pub fn differs(&self) -> bool {
         self.differs.load(Ordering::Relaxed)
     }
@@ -148,19 +150,21 @@ impl NodeState {
         self.stored.is_on() || self.service.is_on()
     }
 
-    /// The value for the checksum field of a request for votes or a checkpoint: the set's fingerprint, or 0 as in the legacy library.
+    /// The value for the checksum field of a request to fetch log entries or a checkpoint. It is a fingerprint of the set's identity. If
+    /// the set has no identity, it is 0, as in the legacy library.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.set_identity.lock().map_or(0, SetId::fingerprint)
     }
 
-    /// Whether the sender may fetch votes or a checkpoint. Refuses members of another set, or with another history [V7-45] [V7-47].
+    /// Whether the sender may fetch log entries or a checkpoint. It may not if it belongs to another set, or has committed different
+    /// entries [V7-45] [V7-47].
     pub fn serves(&self, request: &Header) -> bool {
         let own = self.fingerprint();
         let is_of_set = own == 0 || request.checksum == 0 || request.checksum == own;
         is_of_set && !self.differs() && !self.history.lock().refutes(request.decree, request.payload)
     }
 
-    /// Whether the replica is primary, and the application has been notified of the end of every earlier term.
+    /// Whether the replica is primary, and the application has been notified of all of the replica's earlier demotions.
     pub fn is_primary_as_told(&self) -> bool {
         self.request_queue.is_open() && !self.progress.has_untold_demotion()
     }
@@ -176,7 +180,8 @@ impl NodeState {
         self.allows_saving.load(Ordering::SeqCst) && self.service.verdict().is_none()
     }
 
-    /// Notes that the application cannot continue. The first call returns the reason with which the caller stops the replica.
+    /// Records that the application cannot continue. If the result is `Some`, the caller must stop the replica with that reason. Only the
+    /// first call can return `Some`.
     pub fn note_failure(&self, why: String) -> Option<StopReason> {
         self.failure.set(why.clone()).ok()?;
         if self.service.is_abandoned() {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::engine::Role;
 use crate::types::{Decree, Instant, ProtocolVersion};
 
-/// The progress of a replica. The loop writes the chosen decree and the role; the execution thread writes the
-/// executed decree and the saving flag.
+/// The progress of a replica. The event loop writes the committed decree and the role; the execution thread writes the executed decree and
+/// the saving flag.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The last decree whose execution has begun. It never decreases while a replica runs [API-103].
@@ -17,7 +17,7 @@ pub struct Progress {
     passed: AtomicU64,
     /// A state on disk has to be copied from another member.
     lacks_state: AtomicBool,
-    /// The state contradicts a digest in the log.
+    /// True if the state has failed to match a digest in the log.
     is_refuted: AtomicBool,
     /// The end of the primary's lease in microseconds of the replica's clock, or 0.
     lease: AtomicU64,
@@ -33,11 +33,11 @@ pub struct Progress {
     pending: AtomicU64,
     /// The number of demotions of which the application has not been notified yet.
     untold_demotions: AtomicU64,
-    /// `u64::MAX` minus the first decree whose vote may not be in the log yet. 0 means that all votes are in the log.
+    /// `u64::MAX` minus the first decree whose entry may not have been written to the log yet. 0 means that all entries have been written.
     unlogged: AtomicU64,
     /// The size of the records that are not written yet.
     unwritten: AtomicU64,
-    /// The start of the current write to the log in microseconds of the replica's clock; 0 means that there is none.
+    /// When the current write to the log began, in microseconds of the replica's clock. It is 0 if no write is in progress.
     writing: AtomicU64,
 }
 
@@ -47,7 +47,7 @@ impl Progress {
         Decree(self.executed.load(Ordering::SeqCst))
     }
 
-    /// Called before the first request of a decree.
+    /// Records that the execution of `decree` has begun. Called before the decree's first request is executed.
     pub fn set_executed(&self, decree: Decree) {
         self.executed.store(decree.0, Ordering::SeqCst);
     }
@@ -57,7 +57,7 @@ impl Progress {
         Decree(self.finished.load(Ordering::SeqCst))
     }
 
-    /// Called after the last request of a decree.
+    /// Records that `decree` is fully executed. Called after the decree's last request.
     pub fn set_finished(&self, decree: Decree) {
         self.finished.store(decree.0, Ordering::SeqCst);
     }
@@ -75,7 +75,7 @@ impl Progress {
         self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
     }
 
-    /// The last decree known to be chosen. It is never below the executed one [API-103].
+    /// The last decree known to be committed. It is never below the last executed decree [API-103].
     pub fn passed(&self) -> Decree {
         Decree(self.passed.load(Ordering::Acquire)).max(self.executed())
     }
@@ -155,7 +155,7 @@ impl Progress {
         self.version.store(version.number(), Ordering::Release);
     }
 
-    /// Whether the set has several votes in flight.
+    /// Whether the set has several log entries in flight at once.
     pub fn is_pipelining(&self) -> bool {
         self.pipelining.load(Ordering::Relaxed)
     }
@@ -185,17 +185,17 @@ impl Progress {
         self.unwritten.load(Ordering::Relaxed)
     }
 
-    /// Counts records that wait for the disk.
+    /// Adds `bytes` to the amount of log data that is waiting to be written to disk.
     pub fn add_unwritten(&self, bytes: u64) {
         self.unwritten.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts records that have reached the disk.
+    /// Subtracts `bytes` from the amount of unwritten log data, because those bytes have reached the disk.
     pub fn remove_unwritten(&self, bytes: u64) {
         self.unwritten.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Sets the start of the current write to the log. `None` means that it has ended.
+    /// Records when the current write to the log began. `None` means that the write has ended.
     pub fn set_writing(&self, since: Option<Instant>) {
         self.writing.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }
@@ -208,22 +208,22 @@ impl Progress {
         }
     }
 
-    /// Whether the vote of this decree can be read from the log.
+    /// Whether the entry with this decree can be read from the log.
     pub(crate) fn is_logged(&self, decree: Decree) -> bool {
         decree.0 < u64::MAX - self.unlogged.load(Ordering::Acquire)
     }
 
-    /// Sets the first decree whose vote is not in the log yet.
+    /// Sets the first decree whose entry has not been written to the log yet.
     pub(crate) fn set_unlogged(&self, first: Option<Decree>) {
         self.unlogged.store(first.map_or(0, |first| u64::MAX - first.0), Ordering::Release);
     }
 
-    /// Whether a chosen decree waits for execution or is being executed [PROTO-138].
+    /// Whether a committed decree waits for execution or is being executed [PROTO-138].
     pub fn is_pending(&self) -> bool {
         self.pending() > 0
     }
 
-    /// The number of chosen decrees that are not executed yet.
+    /// The number of committed decrees that are not executed yet.
     pub fn pending(&self) -> u64 {
         self.pending.load(Ordering::Acquire)
     }

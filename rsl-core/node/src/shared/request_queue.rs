@@ -1,4 +1,4 @@
-//! The request queue: a short lock between the application's threads and the loop.
+//! The queue that passes requests from the application's threads to the event loop. Its lock is held only briefly.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,23 +19,23 @@ use crate::engine::{ChangeToken, Command, Request, RequestToken, Write};
 use crate::types::{Instant, MemberSet, ProtocolVersion};
 use crate::wire::member_set_size;
 
-/// The assumed overhead of a queued request. It makes the limit also hold for very many tiny requests.
+/// The assumed memory overhead of a queued request, in bytes. Counting it keeps very many tiny requests within the queue limit.
 const OVERHEAD: u64 = 64;
-/// The most requests for which an empty queue keeps room.
+/// The maximum number of requests for which an empty queue preallocates space.
 const MAX_RESERVED: usize = 1024;
-/// The size of a vote without cookie and request: header, cookie length, two flags, request length. This is the size
-/// in version 6, the largest.
+/// The size of a log entry without its cookie and request: the header, the cookie length, two flags and the request length. This is the
+/// size in protocol version 6, where it is largest.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 4 + 2 + 4;
 
 /// How a request is grouped into decrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Grouping {
-    /// Shares a decree with other requests [API-68].
+    /// The request may share a log entry with other requests [API-68].
     #[default]
     Batched,
-    /// Has a decree of its own.
+    /// The request gets its own log entry.
     Exclusive,
-    /// Has a decree of its own, and is the last request that this primary accepts: the primary then drains [API-74].
+    /// The request gets its own log entry. Afterwards this primary accepts no more requests [API-74].
     LastDecree,
 }
 
@@ -57,7 +57,7 @@ pub struct RequestQueue {
     stopwatch: Option<Box<dyn Stopwatch>>,
 }
 
-/// Measures for the statistics how long requests wait. No decision depends on it.
+/// Measures how long requests wait. The result is used only for statistics.
 pub trait Stopwatch: std::fmt::Debug + Send + Sync {
     /// The time of the replica's clock.
     fn now(&self) -> Instant;
@@ -69,16 +69,17 @@ struct State {
     draining: bool,
     stopped: bool,
     cookie_len: u64,
-    /// The longest vote that all members accept.
+    /// The maximum length of a log entry that all members accept.
     limit: u64,
-    /// The waiting commands, in order of submission. Requests submitted after the last of these commands are in `requests`.
+    /// The queued commands for the engine, in order of submission. Client requests that were submitted after the last of these commands are
+    /// in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
     /// Requests for whichever member is primary.
     forwards: Vec<Write>,
     /// The submission time of the oldest request in `requests`.
     since: Option<Instant>,
-    /// A submitter wakes the loop when `requests` and `forwards` together reach this number.
+    /// A submitter wakes the event loop when `requests` and `forwards` together hold this many items.
     wanted: usize,
 }
 
@@ -115,7 +116,7 @@ impl State {
         commands
     }
 
-    /// Adds a command after the requests so far.
+    /// Queues an engine command behind all requests that have been submitted so far.
     fn add(&mut self, command: Command) {
         self.waiting = self.take();
         self.waiting.push(command);
@@ -181,7 +182,7 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Whether a vote with `len` bytes of content fits in a message [HARD-558].
+    /// Whether a log entry with `len` bytes of content fits in a message [HARD-558].
     const fn fits(&self, state: &State, len: u64) -> bool {
         len + ENVELOPE + state.cookie_len <= state.limit
     }
@@ -191,7 +192,7 @@ impl RequestQueue {
         self.max_vote_len
     }
 
-    /// Sets the longest vote that all members accept, and returns the previous limit.
+    /// Sets the maximum length of a log entry that all members accept, and returns the previous limit.
     pub(crate) fn set_limit(&self, limit: u64) -> u64 {
         std::mem::replace(&mut self.state.lock().limit, limit)
     }
@@ -288,7 +289,7 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Accepts a request to relinquish leadership. It keeps its place after earlier requests. Returns false if the
+    /// Accepts a request to relinquish leadership. It is queued behind the requests that were submitted earlier. Returns false if the
     /// replica is not primary.
     pub fn relinquish(&self) -> bool {
         let mut state = self.state.lock();
@@ -305,8 +306,8 @@ impl RequestQueue {
     }
 
     /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued now. If the result is at least
-    /// `wanted`, the loop must process the queue at once. Returns `usize::MAX` if the queue is draining or holds another command, because
-    /// the requests must not be delayed then.
+    /// `wanted`, the loop must process the queue at once. Returns `usize::MAX` if the requests must not be delayed, because the queue is
+    /// draining or an engine command is waiting.
     pub(crate) fn want(&self, wanted: usize) -> usize {
         let mut state = self.state.lock();
         state.wanted = wanted;
@@ -352,23 +353,24 @@ impl RequestQueue {
         self.is_open.store(false, Ordering::Release);
     }
 
-    /// Whether the request queue is open. It opens when a promotion is queued, so the application may not have been notified yet.
+    /// Whether the queue is open. It opens when the replica becomes primary, possibly before the application has been notified of that.
     pub fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Whether a last decree was accepted or the replica is shutting down.
+    /// Whether the queue refuses further requests because it has accepted a request with `Grouping::LastDecree`, or because the replica is
+    /// shutting down.
     pub fn is_draining(&self) -> bool {
         let state = self.state.lock();
         state.draining || state.stopped
     }
 
-    /// Sets the length of the primary cookie in all further votes. It reduces the space for requests.
+    /// Sets the length of the primary cookie that all further log entries carry. The cookie reduces the space for requests.
     pub fn set_cookie_len(&self, len: u64) {
         self.state.lock().cookie_len = len;
     }
 
-    /// The longest primary cookie that leaves space for a request in a vote [HARD-522].
+    /// The longest primary cookie that leaves space for a request in a log entry [HARD-522].
     pub const fn max_cookie_len(&self) -> u64 {
         self.max_vote_len - ENVELOPE - 1
     }
@@ -383,8 +385,8 @@ impl RequestQueue {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Subtracts `count` finished requests with `len` bytes of payload from the queue size. A demotion resets that size, so requests of an
-    /// earlier term can briefly make it too low.
+    /// Subtracts `count` finished requests with `len` bytes of payload from the queue size. A demotion resets that size. Subtracting
+    /// requests from before the demotion can therefore briefly make the size too low.
     pub(crate) fn release(&self, count: u64, len: u64) {
         let less = |queued: u64| Some(queued.saturating_sub(len + count * OVERHEAD));
         let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);

@@ -1,4 +1,5 @@
-//! The reasons why calls of a replica are refused, with the numbers and names of the legacy API, and the cookies that calls get back.
+//! The reasons why a replica refuses a call, with their numbers and names in the legacy API. Also defines the cookies that are handed back
+//! to callers.
 
 /// Why a call was refused, or why a request was aborted [API-5] [DEC-16].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -61,9 +62,9 @@ impl Refused {
 pub struct Cookie(pub u64);
 
 impl Cookie {
-    /// No cookie. This is NULL in legacy.
+    /// No cookie. The legacy library uses `NULL` for this.
     pub const NONE: Cookie = Cookie(0);
-    /// Marks an operator's change of the members, which the application has not asked for. No pointer has this value.
+    /// The cookie of a membership change that an operator has requested, rather than the application. No pointer has this value.
     #[doc(hidden)]
     pub const OPERATOR: Cookie = Cookie(u64::from_le_bytes(*b"RSLADMIN"));
 

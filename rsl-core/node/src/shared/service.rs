@@ -18,11 +18,11 @@ use crate::wire::Vote;
 /// The number of newest digests that a member keeps and reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
 
-/// After a digest, a member skips further digests for this multiple of that digest's duration, unless they are demanded.
+/// After computing a digest, a member skips optional digests for a while. The pause is the duration of that computation times this factor.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
-/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary does not delegate a cheap digest,
-/// and a member with a state on disk recomputes it when the set becomes idle.
+/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary computes a cheap digest itself
+/// instead of leaving it to the secondaries. A member with a state on disk recomputes a cheap digest when the set becomes idle.
 pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 
 /// The properties that an application declares to the library.
@@ -32,8 +32,9 @@ pub struct Traits {
     pub keeps_time: bool,
     /// The application offers a digest of its state.
     pub has_digest: bool,
-    /// Identifies how the digest is computed. It is 0 if the service computes its own digest. The library's state helpers have a separate
-    /// number for each method that a release has used. Only digests of one scheme are compared [V7-60].
+    /// Identifies the algorithm that computes the digest. It is 0 if the service computes its own digest. The library's helper types for
+    /// states have a different number for each algorithm that a release has used. Digests are compared only if this number is
+    /// equal [V7-60].
     pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
@@ -59,11 +60,12 @@ impl Default for Checks {
 /// What the application has done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    /// The last decree whose commands the state contains, and the state's time and rules.
+    /// The last decree whose commands the state contains. The next two fields hold the state's time and `Rules` at that decree.
     pub(crate) decree: Decree,
     pub(crate) time: Time,
     pub(crate) rules: Rules,
-    /// The running checksum of the answers: after decrees, and after each of the newest commands.
+    /// The running checksum of the answers. `answers` holds its values at the ends of decrees, and `command_checksums` holds its value
+    /// after each recent command.
     pub(crate) answers: Checksums,
     pub(crate) command_checksums: CommandChecksums,
     /// The checksum of the answers in the present decree.
@@ -72,7 +74,7 @@ pub(crate) struct Applied {
     pub(crate) lacks_answers: bool,
     /// The newest digests.
     pub(crate) digests: VecDeque<(Decree, u64)>,
-    /// How often the application has been asked for a digest, and how long it took the last time.
+    /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is how long the last digest took.
     pub(crate) digest_count: u64,
     pub(crate) digest_took: Duration,
     /// The decree of the last completed digest request, whether the digest succeeded, failed or was skipped.
@@ -83,7 +85,8 @@ pub(crate) struct Applied {
     /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member computes a later digest
     /// itself [V7-65].
     pub(crate) delegated: Option<Decree>,
-    /// The decree of the last delegated digest. Unlike `delegated`, it is not cleared by a later digest.
+    /// The decree of the last digest that this member left to the secondaries to compute. Unlike `delegated`, it is not cleared by a later
+    /// digest.
     pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
@@ -93,10 +96,10 @@ pub(crate) struct Applied {
     pub(crate) changed_at: Decree,
     /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
-    /// Since startup, the replica has applied a command that is marked for the check for unknown fields.
+    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
-    /// Checkpoints and state transfers may have to wait for an agreed digest. This is the highest decree for which one of them had to wait.
+    /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a digest.
     pub(crate) to_cover: Option<Decree>,
 }
 
@@ -113,7 +116,7 @@ impl Applied {
         (agreement.kind.is_some() && !self.lacks_digest).then_some(reproduced)
     }
 
-    /// The decree of a delegated digest that the log has no record of yet.
+    /// The decree of the last digest that this member left to the secondaries to compute, if that digest is not in the log yet.
     pub(crate) fn unrecorded(&self) -> Option<Decree> {
         self.delegated.filter(|decree| *decree > self.agreement.newest())
     }
@@ -133,7 +136,7 @@ pub struct ServiceState {
     pub(crate) applied: Mutex<Applied>,
     /// The majority's clock. `None` while too few clocks are known.
     pub(crate) clock: Mutex<Option<MajorityClock>>,
-    /// The contents of the repairs file.
+    /// The repairs that an operator has ordered, as stored in `repairs.dat`.
     pub(crate) repairs: Mutex<Repairs>,
     pub(crate) execution_record: ExecutionRecord,
     /// Why the last load has failed.
@@ -148,11 +151,11 @@ pub struct ServiceState {
     pub(crate) lacks_keys: AtomicBool,
     /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a checkpoint needs a digest.
     pub(crate) has_news: AtomicBool,
-    /// As primary, this member leaves digests to the secondaries [V7-65].
+    /// True if this member, while it is primary, may leave the computation of digests to the secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,
-    /// Enough voters with a sound state are running to agree on a digest with this member.
+    /// True if enough voters with a usable state are running to agree on a digest with this member.
     pub(crate) can_be_judged: AtomicBool,
-    /// No agreement on a digest can be expected, so checkpoints do not wait for one.
+    /// True if the members cannot be expected to agree on a digest. Checkpoints then do not wait for an agreement.
     pub(crate) cannot_agree: AtomicBool,
     /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or from a peer's report [V7-53].
     readable_through: AtomicU64,
@@ -230,8 +233,8 @@ impl ServiceState {
 
     /// Whether the commands of this decree need no check for unknown fields [V7-53].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
-        // If the service has no digest, a decree that failed before the restart is always checked again. Without a digest, an ignored field
-        // would go unnoticed.
+        // If the service has no digest, a decree that failed before the restart is always checked for unknown fields again. Without a
+        // digest, nothing else would detect that this member ignores a field.
         let stays_failed = || {
             self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
@@ -239,8 +242,9 @@ impl ServiceState {
         self.execution_record.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
     }
 
-    /// Returns whether the checkpoint at `decree` may be published. The state must normally match a later agreed digest first, and this
-    /// call requests that digest. The digest detects a build that diverges, and lets a restarted member verify the checkpoint [V7-58].
+    /// Returns whether the checkpoint at `decree` may be published. Normally the members must first agree on a later digest, and this
+    /// member's state must match it. This call requests such a digest. The digest detects a build that diverges, and lets a restarted
+    /// member verify the checkpoint [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
@@ -252,9 +256,11 @@ impl ServiceState {
         may
     }
 
-    /// Returns whether the live state may be copied by another member, or become the only state that the set relies on. If this member has
-    /// delegated a digest, its state must first match a later digest, which this call requests. Otherwise a diverged leader and its copy
-    /// could outvote a correct member [V7-65].
+    /// Returns whether another member may copy the live state, and whether the set may rely on this state alone.
+    ///
+    /// If this member has left a digest to the secondaries to compute, its own state is unchecked. The state must then first match a later
+    /// digest, which this call requests. Otherwise a diverged leader and a member that copied its state could outvote a correct
+    /// member [V7-65].
     pub(crate) fn may_give_state(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
@@ -267,7 +273,7 @@ impl ServiceState {
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
     }
 
-    /// Whether an older and a newer build have different digests, and neither a majority nor an operator has settled that yet.
+    /// Whether an older and a newer build have different digests, and neither a majority nor an operator has decided yet which is correct.
     pub fn is_disputed(&self) -> bool {
         self.applied.lock().agreement.is_disputed()
     }
@@ -292,8 +298,8 @@ impl ServiceState {
         !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
     }
 
-    /// Returns the minimum decree for a copied state. While a `Skip` repair is pending, the copy must be past the failing command, or the
-    /// replica would fail there again.
+    /// Returns the lowest decree that a state copied from another member must have reached. While a `Skip` repair is pending, the copy must
+    /// be past the failing command. Otherwise the replica would fail at that command again.
     pub(crate) fn needed_decree(&self) -> Decree {
         match self.repairs.lock().pending {
             Some(Repair::Skip { position, .. }) => position.decree,
@@ -317,7 +323,7 @@ impl ServiceState {
         !skips.is_empty() && self.repairs.lock().add_skips(&skips)
     }
 
-    /// Takes note of a `Kind::Digest` or `Kind::Readable` request in the log.
+    /// Registers a `Kind::Digest` or `Kind::Readable` request that was found in the log.
     pub(crate) fn note_record(&self, kind: Kind) {
         match kind {
             Kind::Digest(record) => {
@@ -336,8 +342,8 @@ impl ServiceState {
         self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
     }
 
-    /// Updates the answer checksums after `decree` is executed. `is_given` is false if the application did not get the decree, because its
-    /// state already contained it.
+    /// Updates the answer checksums after `decree` is executed. `is_given` is false if the decree was not passed to the application,
+    /// because the state already included that decree.
     pub(crate) fn finish(&self, decree: Decree, is_given: bool) {
         if !self.is_on() {
             return;

@@ -20,7 +20,7 @@ pub struct Stored {
     is_midway: AtomicBool,
     /// The highest promised ballot, which is sent with copies of the state. `None` while the replica may have lost a higher promise.
     pub(crate) promised: Mutex<Option<Ballot>>,
-    /// The position of the newest vote. It is updated only while the state is missing.
+    /// The position of the newest log entry. It is updated only while the replica has no application state.
     pub(crate) accepted: Mutex<Position>,
     /// True while this replica is primary and ready. Pausing its execution would then stall the whole set.
     pub(crate) serves_set: AtomicBool,
@@ -47,7 +47,8 @@ impl Stored {
         self.skips_through.store(decree.0, Ordering::SeqCst);
     }
 
-    /// Decrees up to the returned one are not passed to the application, because its state already contains them or is yet to be copied.
+    /// Returns the last decree that execution does not pass to the application. Decrees are skipped if the state already contains them, or
+    /// if the state has yet to be copied from another member.
     pub fn skips_through(&self) -> Decree {
         Decree(self.skips_through.load(Ordering::SeqCst))
     }

@@ -11,7 +11,8 @@ use rsl_core_storage::{
     give_up_damaged_journal,
 };
 
-/// Fails a restart in place if the replica's directory is gone, instead of beginning a new directory there [HARD-399].
+/// Fails if the replica is restarting within its process and its directory is gone. Otherwise the restart would create a new, empty
+/// directory [HARD-399].
 pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
     let path = start.data_directory()?;
     if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
@@ -47,7 +48,7 @@ pub(super) fn open_journal<J>(
     open: impl FnOnce(&Path) -> Result<J, LockError>,
 ) -> Result<Option<J>, DirectoryError> {
     let Some(path) = start.journal else { return Ok(None) };
-    // The journal may be inside the working directory, so that is created first.
+    // Create the working directory first, because the journal may be inside it.
     let working = start.working_dir;
     start
         .disk
@@ -75,8 +76,8 @@ pub(super) fn open(
     Ok(directory)
 }
 
-/// Opens the data directory with the records of its journal. If the journal is damaged and repairs are allowed, the replica learns those
-/// records from the other members instead.
+/// Opens the data directory, and recovers its log entries from the journal. If the journal is damaged and repairs are allowed, the replica
+/// fetches those entries from the other members instead.
 fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
     let (disk, id) = (start.disk, start.node.id);
     let (working, add_member_id) = (start.working_dir, start.add_member_id);

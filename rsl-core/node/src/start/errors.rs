@@ -15,8 +15,8 @@ pub enum StartError {
     /// The directory belongs to another member [V7-25].
     #[error(transparent)]
     OtherMember(Box<OtherMember>),
-    /// The given member list omits members of the recorded list. This error is never returned: the replica instead waits for a later
-    /// configuration, and reports why it waits [V7-54].
+    /// The member list given at startup omits members that the directory's stored list contains. This error is never returned. Instead, the
+    /// replica waits for a later configuration, and reports why it waits [V7-54].
     #[error(
         "this directory has voted with members that the given list lacks, or has with another right to vote: start it with its earlier \
          list, and change the members while the set runs (see docs/RECOVERY.md#the-lists-of-members-differ)"
@@ -37,7 +37,7 @@ pub enum StartError {
          (see docs/RECOVERY.md#a-refused-store)"
     )]
     NoSource,
-    /// The votes after the last executed decree cannot be read.
+    /// The log entries after the last executed decree cannot be read.
     #[error(transparent)]
     Votes(#[from] ReadBackError),
     /// The progress file cannot be read.
@@ -56,7 +56,7 @@ fn with_entry(error: &RestoreError) -> String {
     }
 }
 
-/// The member directory belongs to a member that is not among the given ones.
+/// The member directory belongs to a different member, which is not in the member list given at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \
@@ -66,7 +66,7 @@ fn with_entry(error: &RestoreError) -> String {
 pub struct OtherMember {
     /// The identity file.
     pub path: std::path::PathBuf,
-    /// The member in the file.
+    /// The member id that the identity file contains.
     pub found: MemberId,
     /// The member to start.
     pub own: MemberId,

@@ -38,8 +38,8 @@ pub trait StartTarget: RestoreTarget {
         None
     }
 
-    /// Called when the application has refused a checkpoint. Returns whether the replica can start without a state, and copy
-    /// another member's.
+    /// Called when the application has refused a checkpoint. Returns whether the replica can start without a state, and copy another
+    /// member's state instead.
     fn does_without_state(&mut self, why: String) -> bool;
 
     /// Why the application has failed, if it has.
@@ -51,17 +51,17 @@ pub trait StartJournal {
     /// Calls `read` with the records that earlier processes left in the journal.
     fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
 
-    /// Records durably that the journal records with this key are no longer needed, because their logs are synced.
+    /// Durably marks the journal's entries with this key as no longer needed, because the log files that also hold them are synced.
     fn end_run(&self, key: JournalKey);
 
-    /// The marker that tells a data directory that this journal holds its new records under `key`.
+    /// Returns a marker to store in `directory`. The marker says that the directory's new log entries are in this journal, under `key`.
     ///
     /// # Errors
     /// When the path from the directory to the journal cannot be found.
     fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark>;
 }
 
-/// The restore procedure of another consensus core.
+/// A function that restores a replica from its directory for an alternative consensus engine.
 pub type OtherRestore<'a> =
     &'a dyn Fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
@@ -73,13 +73,13 @@ pub struct Start<'a> {
     pub working_dir: &'a Path,
     /// Whether the data directory is the subdirectory with the member's id as its name [STOR-1].
     pub add_member_id: bool,
-    /// The directory of the journal, if one makes the records durable.
+    /// The directory of the journal, if a journal makes the log entries durable.
     pub journal: Option<&'a Path>,
     /// This replica.
     pub node: &'a Node,
     /// The protocol version in the configuration [STOR-65].
     pub version: ProtocolVersion,
-    /// The members that the caller names, for a directory that holds none [STOR-64].
+    /// The members given by the caller. They are used if the directory holds no member list [STOR-64].
     pub members: Option<&'a MemberSet>,
     /// Whether the replica starts despite damage, and learns from the others what it has lost.
     pub repair_damage: bool,
@@ -87,24 +87,24 @@ pub struct Start<'a> {
     pub zeroes_ahead: usize,
     /// Whether the consensus core keeps an identity file. The model of the legacy library does not.
     pub has_identity: bool,
-    /// Replaces this library's restore procedure.
+    /// An optional procedure that restores the state in place of this library's own procedure.
     pub restore: Option<OtherRestore<'a>>,
-    /// The replica restarts in place, so its directory must still be at its path.
+    /// Whether the replica restarts within the running process. If so, its directory must still exist at the same path.
     pub is_restart: bool,
     /// The settings of the files.
     pub files: FileSettings,
-    /// Paces and times the work on the files.
+    /// The clock that is used to throttle file operations and to measure their duration.
     pub timer: Arc<dyn Timer>,
 }
 
 /// Everything that a node needs from its directory.
 #[derive(Debug)]
 pub struct Started<J> {
-    /// The files, with the locked directory.
+    /// Access to the replica's files. It holds the lock on the directory.
     pub files: Arc<Files>,
     /// The log, ready to append.
     pub log: LogWriter,
-    /// The journal, and the key of this replica's new records in it. The directory has recorded both.
+    /// The shared journal, and the key that marks this replica's new journal records. Both are already recorded in the member directory.
     pub journal: Option<(Arc<J>, JournalKey)>,
     /// The contents of the identity file.
     pub identity: Option<DirectoryRecord>,
@@ -116,13 +116,13 @@ pub struct Started<J> {
     pub progress: Progress,
     /// An operator has vouched for the directory.
     pub is_vouched: bool,
-    /// The contents of the repairs file.
+    /// The repairs that operators have ordered for this directory: the commands to skip, and any pending repair.
     pub repairs: Repairs,
     /// How the replica resumes from a state on disk, which was checked against the log. `None` for a state in memory.
     pub resume: Option<Resume>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
-    /// The notes for the operator. They are logged already.
+    /// Startup messages for the operator. They are already in the diagnostic log.
     pub notes: Vec<Note>,
 }
 
@@ -190,8 +190,9 @@ impl Start<'_> {
         let journal = journal.zip(key.transpose()?);
         let way_back = target.way_back();
         if resume.is_some() || way_back.is_some() {
-            // Serve older logs too, so that lagging members can catch up without a copy of the state. Copying a store is far slower, and
-            // the receiver cannot vote meanwhile. Also, an older build cannot load a newer build's checkpoint [XFER-54] [V7-63].
+            // Serve older log files too, so that lagging members can catch up without copying the state. Copying a store is far slower, and
+            // the receiver cannot vote meanwhile. Also, a member that runs an older build cannot load a newer build's
+            // checkpoint [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -253,8 +254,9 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // A sole member has nobody to copy a state from, with two exceptions. If its log may be incomplete, its member list may be stale.
-        // And just after a membership change, the removed members still offer their state.
+        // A sole member that lacks its state cannot start, because it has nobody to copy the state from. There are two exceptions. If its
+        // log may be incomplete, its member list may be stale, so other members may exist. Just after a membership change, the removed
+        // members still offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);
@@ -263,11 +265,12 @@ impl Start<'_> {
     }
 }
 
-/// Logs the restore's messages for the operator. `is_first` means that the directory had no identity file.
+/// Writes the messages that were collected while restoring the state to the diagnostic log. `is_first` means that the directory had no
+/// identity file.
 fn log_notes(notes: &[Note], is_first: bool) {
     for note in notes {
         match note {
-            // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats both as a loss.
+            // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats both as data loss.
             Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
                 "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
                  backup. Start all members: this one votes when all others have answered, and it has learned what they have"

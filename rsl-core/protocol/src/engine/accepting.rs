@@ -52,8 +52,8 @@ impl Engine {
             } else if place == Place::Next {
                 if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
                     if position.ballot < self.cx.promised {
-                        // The mismatch need not be a conflict. While catching up, this replica may have logged a synthetic vote, which
-                        // holds a later primary's value under the old ballot [XFER-16].
+                        // The different value need not be a conflict. While catching up, this replica may have constructed and logged a
+                        // filler vote, which holds a later primary's value under the old ballot [XFER-16].
                         self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
                     } else {
                         // The sender has proposed two values under one ballot [DEC-21].
@@ -147,14 +147,14 @@ impl Engine {
             }
             return;
         }
-        // Only this replica may ask for promises of its own ballots [PROTO-7].
+        // Ignore a Prepare whose ballot carries this replica's id, because only this replica may use such a ballot [PROTO-7].
         if position.ballot.member == self.cx.settings.member {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // If the candidate is not ahead of this replica, it has reached a majority without the member that this replica is fetching
-            // from. The fetch is then unnecessary, so cancel it. Otherwise an unresponsive source could block one member after another, and
-            // no majority would ever be free to elect a primary [XFER-53].
+            // A candidate that is not ahead of this replica has reached a majority without the member that this replica is fetching from.
+            // The fetch is then unnecessary, so cancel it. If fetches were not cancelled, one unresponsive member could block the others
+            // one after another, and no majority would ever be free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -162,11 +162,11 @@ impl Engine {
             {
                 self.initialize();
             }
-            // Buffer the Prepare until the status round ends. A set that still uses legacy elections drops it, as the legacy library
-            // does [V7-57].
+            // Buffer the Prepare until the current round of status queries ends. If the set still uses legacy elections, drop the Prepare
+            // instead, as the legacy library does [V7-57].
             if newest.is_linked || self.cx.settings.fast_failover {
                 self.leadership.keep_rival(&self.cx, from, &prepare);
-                // The candidate may have been down when this round began, and the round may need its answer.
+                // Ask the candidate for its status again. It may have been down when the status round began, and its reply may be needed.
                 self.repeat_status_query(prepare.header.member);
             }
             return self.admission.keep_prepare(from, prepare);
@@ -238,8 +238,9 @@ impl Engine {
         }
     }
 
-    /// ACCEPT: accepts a vote for the current or the next decree. Without pipelining, a vote for the next decree implies that the previous
-    /// decree is committed [PROTO-66]. A linked (pipelined) vote states the last committed decree explicitly [V7-15].
+    /// Accepts a vote for the current or the next decree (ACCEPT in the specification). Without pipelining, a vote for the next decree
+    /// implies that the previous decree is committed [PROTO-66]. A linked (pipelined) vote states the last committed decree
+    /// explicitly [V7-15].
     pub(super) fn accept(&mut self, vote: Vote, received_at: Option<Instant>) {
         let is_linked = vote.is_linked();
         assert!(
@@ -272,8 +273,8 @@ impl Engine {
         }
     }
 
-    /// LOGV: appends a vote to the log, unless it repeats the accepted vote. Returns the number of the append that holds the vote
-    /// [PROTO-67].
+    /// Appends a vote to the log, unless it repeats the accepted vote (LOGV in the specification). Returns the number of the append that
+    /// holds the vote [PROTO-67].
     pub(super) fn log_vote(&mut self, vote: Vote, received_at: Option<Instant>) -> AppendSeq {
         let current = self.cx.accepted.position();
         if vote.position() == current {
@@ -289,8 +290,8 @@ impl Engine {
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if replaces_values(&self.cx, &vote) {
             RareBranch::ValuesReplaced.reached();
-            // Write the record twice, so that it survives the loss of a disk page. No other record shows that the replaced votes are
-            // invalid [V7-21].
+            // This vote replaces votes with other values, and no other log record shows that they are invalid. So write it twice, to
+            // survive the loss of a disk page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
         self.membership.note_defunct(
@@ -317,7 +318,8 @@ impl Engine {
         Some(decree)
     }
 
-    /// LOGP: promises the ballot of `prepare` and logs that, unless the ballot is promised already [PROTO-68].
+    /// Promises the ballot of `prepare` and logs the promise, unless that ballot is already promised (LOGP in the
+    /// specification) [PROTO-68].
     pub(super) fn log_promise(&mut self, mut prepare: Prepare) {
         let ballot = prepare.header.ballot;
         assert!(ballot >= self.cx.promised, "promises never fall [PROTO-14]");
@@ -325,7 +327,8 @@ impl Engine {
             let checkpoint = self.checkpoints.current().0;
             if checkpoint >= self.cx.accepted.decree() && checkpoint > Decree::ZERO {
                 // A copied checkpoint is ahead of the log [XFER-27], so log the promise under a decree after the checkpoint. A legacy
-                // replica would crash at every start if a record covered by the checkpoint had a higher ballot [HARD-368].
+                // replica would crash at every start if a log record that the checkpoint covers had a higher ballot than the
+                // checkpoint [HARD-368].
                 prepare.header.decree = prepare.header.decree.max(checkpoint.next());
             }
             self.append(Record::Prepare(prepare), None);
@@ -339,7 +342,8 @@ impl Engine {
         seq
     }
 
-    /// RAISE: raises the promised ballot. Also postpones this replica's next election, so that the candidate has time to win [PROTO-69].
+    /// Raises the promised ballot (RAISE in the specification). Also postpones this replica's next election, so that the candidate has time
+    /// to win [PROTO-69].
     fn raise_promise(&mut self, ballot: Ballot) {
         if ballot > self.cx.promised {
             self.cx.promised = ballot;
@@ -347,8 +351,8 @@ impl Engine {
         }
     }
 
-    /// PASS: commits `vote` and hands it to the application. A second call for the same decree does not execute it again, and decree 0 is
-    /// never executed [PROTO-70] [PROTO-134].
+    /// Commits `vote` and hands it to the application (PASS in the specification). A second call for the same decree does not execute it
+    /// again, and decree 0 is never executed [PROTO-70] [PROTO-134].
     pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let decree = vote.decree();
         let version = vote.version();
@@ -368,7 +372,7 @@ impl Engine {
         }
     }
 
-    /// Passes the accepted votes before `decree`, except the newest vote.
+    /// Commits the accepted votes before `decree`, except the newest vote.
     pub(super) fn pass_before(&mut self, decree: Decree) {
         while let Some(vote) = self.window.take_before(decree) {
             self.pass(vote, Vec::new(), None);
@@ -376,8 +380,8 @@ impl Engine {
     }
 
     /// On a secondary, commits the votes that the primary has reported as chosen. Votes that change the configuration or give up leadership
-    /// are excluded. While a checkpoint is due, the newest vote is excluded too, because a checkpoint must include the entry that follows
-    /// its state.
+    /// are excluded. While a checkpoint is due, the newest vote is excluded too, because a checkpoint of decree N must contain the vote for
+    /// decree N + 1.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

@@ -1,4 +1,4 @@
-//! The acceptor: which ballots are plausible, which votes wait, and how votes and Prepares are answered.
+//! The acceptor validates ballots, caches the votes that cannot be accepted yet, and replies to votes and Prepares.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,7 @@ use super::window::Newest;
 use crate::types::{Ballot, Decree, Instant, Position};
 use crate::wire::{Header, Named, PrepareAccepted, Vote, VoteContent};
 
-/// How far a ballot id may be above every known one. An honest candidate adds one [HARD-306].
+/// The maximum amount by which a ballot id may exceed the highest known id. A correct candidate raises the id by only 1 [HARD-306].
 const BALLOT_MARGIN: u32 = 1 << 20;
 
 /// The maximum amount by which a purely informational message, such as a status reply, can raise this replica's next ballot [HARD-306].
@@ -25,7 +25,7 @@ pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
 /// An acknowledgement or a promise that is sent only after the application has approved it [PROTO-85].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PositiveAnswer {
-    /// A `VoteAccepted` for the vote at `vote`.
+    /// A `VoteAccepted` reply. `vote` holds the decree and ballot of the acknowledged vote.
     Vote { to: Origin, vote: Position, relinquish: bool },
     /// A `PrepareAccepted` reply. `prepare` holds the decree and ballot of the Prepare, and `newest` is the candidate's newest vote.
     Promise { to: Origin, prepare: Position, newest: Newest },
@@ -34,20 +34,21 @@ pub(super) enum PositiveAnswer {
 /// The acceptor's state, except for the accepted vote and the promised ballot, which are in `Context`.
 #[derive(Debug)]
 pub(super) struct Acceptor {
-    /// When `accepted` was received or proposed; `None` if it was read from the log at startup.
+    /// When the newest accepted vote was received or proposed; `None` if it was read from the log at startup.
     received_at: Option<Instant>,
     /// When this replica last acknowledged a vote of this configuration.
     acknowledged_at: Option<Instant>,
-    /// When the last vote arrived, if its ballot was below the promise.
+    /// When the last vote arrived, if its ballot was lower than the ballot that this replica had promised.
     outranked_at: Option<Instant>,
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     highest_seen: Ballot,
     cache: VoteCache,
     /// The number that the application attaches to the next VoteAccepted messages.
     vote_payload: u64,
-    /// Whether to answer votes and Prepares positively. With `use_global_accept_flag`, this flag decides, and the application is not asked.
+    /// Whether to acknowledge votes and Prepares. If `use_global_accept_flag` is set, the engine uses this field instead of asking the
+    /// application.
     accept_messages: bool,
-    /// Positive answers that wait for the application's consent.
+    /// The acknowledgements and promises that wait for the application's approval, keyed by the id of the question to the application.
     questions: BTreeMap<QuestionId, PositiveAnswer>,
 }
 
@@ -110,14 +111,14 @@ impl Acceptor {
         true
     }
 
-    /// Whether an honest candidate can have chosen this ballot: it is not too far above every known one
-    /// [HARD-306].
+    /// Returns true if a correct candidate could have chosen `ballot`, which means that it is not too far above the highest known
+    /// ballot [HARD-306].
     pub(super) fn is_plausible(&self, cx: &Context, ballot: Ballot) -> bool {
         let highest = cx.promised.id.max(self.highest_seen.id);
         ballot.id <= MAX_BALLOT_ID && ballot.id <= highest.saturating_add(BALLOT_MARGIN)
     }
 
-    /// A ballot of this replica above every known one.
+    /// Returns a new ballot for this replica that is higher than every known ballot.
     pub(super) fn next_ballot(&self, cx: &Context) -> Ballot {
         let me = cx.settings.member;
         let mut ballot = Ballot::new(cx.promised.id.saturating_add(1), me);
@@ -152,8 +153,8 @@ impl Acceptor {
         self.received_at = received_at;
     }
 
-    /// Answers the newest accepted vote [PROTO-81]. Returns true if the primary gives up leadership with that
-    /// vote and an election has to follow [PROTO-84].
+    /// Replies to the newest accepted vote [PROTO-81]. Returns true if that vote announces that the primary is stepping down, so that an
+    /// election must follow [PROTO-84].
     pub(super) fn answer_accepted(&mut self, cx: &Context, out: &mut Emitter, to: &Origin) -> bool {
         let relinquish = cx.accepted.relinquish();
         if cx.accepted.ballot() < cx.promised {
@@ -166,8 +167,8 @@ impl Acceptor {
         self.answer_positively(cx, out, answer, Question::AcceptMessage { from, cookie })
     }
 
-    /// Sends `answer` once the application has approved it, either by its global flag or by replying to `question` [PROTO-85]. Returns true
-    /// if the caller must start an election.
+    /// Sends an acknowledgement or a promise once the application has approved it. The application approves either through the
+    /// `accept_messages` flag or by replying to `question` [PROTO-85]. Returns true if the caller must start an election.
     pub(super) fn answer_positively(
         &mut self,
         cx: &Context,
@@ -186,8 +187,8 @@ impl Acceptor {
         false
     }
 
-    /// Handles the application's decision on a pending reply, and sends the reply if it is approved. Returns true if the caller must start
-    /// an election.
+    /// Handles the application's decision on whether to send an acknowledgement or a promise, and sends the message if it is approved.
+    /// Returns true if the caller must start an election.
     pub(super) fn on_consent(
         &mut self,
         cx: &Context,
@@ -199,12 +200,12 @@ impl Acceptor {
     }
 
     /// Sends an acknowledgement or a promise, unless it became stale while it awaited the application's approval. Returns true if the
-    /// primary steps down with the acknowledged vote, in which case the caller must start an election.
+    /// acknowledged vote announces that the primary is stepping down, in which case the caller must start an election.
     fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> bool {
         match answer {
             PositiveAnswer::Vote { to, vote, relinquish } => {
-                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The acknowledgement of a linked vote also
-                // covers the earlier votes [V7-13].
+                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The acknowledgement of a vote with a `Link` to
+                // its predecessor also covers the earlier votes [V7-13].
                 let current = cx.accepted.position();
                 let is_held = current == vote || (cx.accepted.is_linked() && current.ballot == vote.ballot);
                 if is_held && cx.promised == vote.ballot {
@@ -282,9 +283,9 @@ pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
     refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }
 
-/// The newest vote, as a promise reports it to a candidate. If both replicas have linked votes, the contents are left
-/// out. The candidate needs only the position, and the whole vote could exceed the message limit, because batches leave
-/// no room for the link [V7-17].
+/// Returns the newest vote, for inclusion in a promise to a candidate. If the newest votes of both replicas carry a `Link`, the contents
+/// are omitted, because the candidate needs only the decree and ballot. The full vote could also exceed the message limit, since batching
+/// reserves no room for the `Link` [V7-17].
 fn reported_vote(cx: &Context, candidate: &Newest) -> Vote {
     if !(candidate.is_linked && cx.accepted.is_linked()) {
         return cx.accepted.clone();

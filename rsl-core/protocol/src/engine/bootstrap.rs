@@ -11,33 +11,33 @@ use super::input::Origin;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberSet, Node};
 use crate::wire::{Bootstrap, EncodeError, Header, Named, Vote, VoteContent};
 
-/// How often a waiting call sends the set to the other members and checks for success [WIRE-98].
+/// How often a pending `Bootstrap` call sends the member list to the other members and checks for success [WIRE-98].
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A call of Bootstrap that waits for the first primary.
 #[derive(Debug)]
 struct Call {
     members: Arc<MemberSet>,
-    /// The call fails at this time.
+    /// When the `Bootstrap` call times out.
     until: Instant,
-    /// When to send the set again and check for success.
+    /// When to resend the member list and check whether the bootstrap has succeeded.
     next_at: Instant,
     token: BootstrapToken,
 }
 
-/// The progress towards the first configuration.
+/// The state of bootstrapping, which gives a new set its first configuration.
 #[derive(Debug, Default)]
 pub(super) struct Bootstrapping {
     /// A valid member set that is not persisted yet.
     staged: Option<Arc<MemberSet>>,
-    /// The driver is writing the checkpoint that persists the set.
+    /// The driver is writing the checkpoint that persists the first member list.
     persisting: bool,
-    /// The call of the application that waits, if any.
+    /// The application's pending `Bootstrap` call, if any.
     call: Option<Call>,
 }
 
 impl Bootstrapping {
-    /// Handles Bootstrap(set, timeout) [PROTO-159]. `Effect::BootstrapEnded` brings the result.
+    /// Handles the application's `Bootstrap` call [PROTO-159]. The result is reported in `Effect::BootstrapEnded`.
     pub(super) fn on_call(
         &mut self,
         cx: &Context,
@@ -56,8 +56,8 @@ impl Bootstrapping {
         self.call = Some(Call { members, until, next_at: cx.now, token });
     }
 
-    /// Handles a Bootstrap message of a peer [PROTO-164], if the settings allow that and the sender is in the
-    /// set [HARD-308].
+    /// Handles a peer's `Bootstrap` message [PROTO-164]. The message is ignored unless `remote_bootstrap` is set and the sender is in the
+    /// proposed member list [HARD-308].
     pub(super) fn on_message(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, message: &Bootstrap) {
         let sender = message.members.get(message.header.member);
         let sent_by_member =
@@ -66,11 +66,11 @@ impl Bootstrapping {
             out.warn_about(cx, from, message.header.member, "a Bootstrap message was ignored");
             return;
         }
-        // The message has no answer, so the result does not matter.
+        // A `Bootstrap` message gets no reply, so the result is ignored.
         let _ = self.stage(cx, &Arc::new(message.members.clone()));
     }
 
-    /// Checks a proposed set in the order of PROTO-160, and stages it.
+    /// Validates a proposed first member list, and stores it in `staged`. The checks run in the order given by PROTO-160.
     fn stage(&mut self, cx: &Context, members: &Arc<MemberSet>) -> Result<(), BootstrapResult> {
         if members.verify(cx.version).is_err() {
             return Err(BootstrapResult::InvalidParameter);
@@ -92,8 +92,8 @@ impl Bootstrapping {
         Ok(())
     }
 
-    /// Lets the driver write the staged set as checkpoint 0, if this replica has no members yet [PROTO-162]
-    /// [STOR-52].
+    /// Asks the driver to write the member list in `staged` as checkpoint 0, if this replica has no configuration
+    /// yet [PROTO-162] [STOR-52].
     pub(super) fn persist_members(&mut self, cx: &Context, out: &mut Emitter) {
         if !self.wants_members_persisted(cx) {
             return;
@@ -142,8 +142,8 @@ impl Bootstrapping {
         Some((Configuration { number: 1, initial_decree: Decree(1), members }, first))
     }
 
-    /// Ends a waiting call on success or timeout; otherwise sends the set to the other members again
-    /// [PROTO-159].
+    /// Completes the pending `Bootstrap` call if it has succeeded or timed out. Otherwise resends the member list to the other
+    /// members [PROTO-159].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         let bootstrapped = is_bootstrapped(cx);
         let Some(call) = &mut self.call else { return };
@@ -168,7 +168,7 @@ impl Bootstrapping {
         self.call.as_ref().map(|call| call.next_at)
     }
 
-    /// Ends a waiting call with a failure.
+    /// Fails the pending `Bootstrap` call, if there is one.
     pub(super) fn abort(&mut self, out: &mut Emitter) {
         if let Some(call) = self.call.take() {
             out.end_bootstrap(call.token, BootstrapResult::Failed);
@@ -187,8 +187,8 @@ fn first_vote(cx: &Context) -> Result<Vote, EncodeError> {
     Vote::new(header, &VoteContent::default())
 }
 
-/// Both sets have the same number of members, and each member has the same id, address, RSL port and host name.
-/// Learn ports and application ports do not count.
+/// Returns true if both lists have the same members. Members are compared by id, IP address, packet port and host name. Learn ports and
+/// application ports are ignored.
 fn is_same_set(earlier: &MemberSet, proposed: &MemberSet) -> bool {
     let same = |a: &Node, b: &Node| {
         a.ip == b.ip && a.rsl_port == b.rsl_port && a.host_name.eq_ignore_ascii_case(&b.host_name)

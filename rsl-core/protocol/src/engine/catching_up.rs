@@ -44,7 +44,8 @@ impl Engine {
             Role::Initializing => {
                 self.learner.note_answer(&self.cx, learn, &response);
                 let newest = self.cx.newest_in(&header);
-                // A member that has stopped because it diverged from the majority is inactive, and lets nobody fetch its log.
+                // An inactive member does not count as ahead. It may have stopped because it diverged from the majority, and it then lets
+                // nobody fetch its log.
                 let is_ahead =
                     response.state != Role::Inactive as u32 && self.window.is_ahead(&self.cx, &newest);
                 self.admission.note_position(&self.cx, header.member, is_ahead.then_some(newest));
@@ -53,7 +54,8 @@ impl Engine {
         }
     }
 
-    /// Once a majority has answered: learns from a member that is ahead, or considers a candidacy [XFER-10].
+    /// Acts on the status round once a majority has replied. The replica catches up from a member that is ahead, or else considers standing
+    /// for election [XFER-10].
     pub(super) fn decide_round(&mut self) {
         match self.learner.judge_round(
             &self.cx,
@@ -75,7 +77,7 @@ impl Engine {
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
                 self.consider_candidacy();
             }
-            // Wait for the next status round, because a primary is active and a member claims to be ahead.
+            // Do nothing until the next round of status queries, because a primary is active and a member reports that it is ahead.
             RoundOutcome::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
             RoundOutcome::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
                 RareBranch::AwaitedDisks.reached();
@@ -92,8 +94,9 @@ impl Engine {
         }
     }
 
-    /// Returns how long this replica has waited for the gap before its first cached vote to close, or `None` if it should stop waiting.
-    /// Waiting helps because other members can serve the missing votes only after persisting them. An election ends the wait [PROTO-79].
+    /// Returns how long this replica has waited for the votes that are missing before its first cached vote, or `None` if it should stop
+    /// waiting. Fetching them at once may not work, because other members serve only votes that they have persisted. An election ends the
+    /// wait [PROTO-79].
     fn wait_for_votes_in_flight(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
         let waited = self.cx.now.since(first.at);
@@ -176,8 +179,7 @@ impl Engine {
                     Ok(taken) if taken.is_empty() => Learned::Continue,
                     Ok(taken) => {
                         taken.into_iter().for_each(|vote| self.accept(vote, None));
-                        // The data directory may be incomplete. The cached votes have to wait until the replica may vote, so the transfer
-                        // continues.
+                        // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep fetching.
                         if self.must_relearn() {
                             Learned::Continue
                         } else {
@@ -208,8 +210,8 @@ impl Engine {
         }
     }
 
-    /// Decides what follows a transfer of votes. The end of the stream is normal, and leads to another status
-    /// round [XFER-11] [XFER-15].
+    /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error, and starts another round of
+    /// status queries [XFER-11] [XFER-15].
     fn end_learning(&mut self, caught_up: bool, empty: bool) {
         let Some(sequel) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, empty) else {
             return;
@@ -226,7 +228,7 @@ impl Engine {
         }
     }
 
-    /// Chooses another source of this round, or waits for the next round [HARD-378].
+    /// Chooses another member to fetch from, using the replies of this status round, or waits for the next round [HARD-378].
     fn try_another_source(&mut self) {
         if self.cx.role != Role::Initializing {
             return;

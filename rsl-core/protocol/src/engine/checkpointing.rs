@@ -17,17 +17,17 @@ use super::window::LogWindow;
 use crate::types::{Ballot, Decree, Instant};
 use crate::wire::LogRange;
 
-/// The pause after a failed save [HARD-361].
+/// The delay before retrying after a checkpoint could not be saved [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
-/// A secondary gives up its turn to save a checkpoint when its execution has made no progress for this long outside of a save.
+/// A secondary gives up its permission to save a checkpoint if it is not saving and its execution has made no progress for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A secondary also gives up its turn when a save has lasted this long, and twice as long as its last successful save. The save continues.
+/// Secondaries take turns saving checkpoints. A secondary gives up its turn once its save has exceeded both this time and twice the
+/// duration of its last successful save. The save itself continues.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The randomization of the time until the first checkpoint, and until each later one, in percent [XFER-32].
+/// The random jitter, in percent, of the time until the first checkpoint. `NEXT_CHECKPOINT_PERCENT` applies to later checkpoints [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
 const NEXT_CHECKPOINT_PERCENT: u32 = 20;
-/// The longest pause after failed copies. The first pause is one query interval, and each further one is twice
-/// as long [HARD-390].
+/// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles after each failure [HARD-390].
 const COPY_PAUSE: Duration = Duration::from_secs(60);
 /// A primary saves a checkpoint itself once `COPY_ATTEMPTS` copies have failed and it has more than `MAX_LOGS` log files [HARD-390].
 const COPY_ATTEMPTS: u32 = 3;
@@ -47,46 +47,46 @@ struct PendingSave {
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
     current: Option<CheckpointInfo>,
-    /// The checkpoint and log range that this replica offers to the other members in place of `current` [V7-63].
+    /// The checkpoint and log range that this replica offers to the other members in place of its newest checkpoint (`current`) [V7-63].
     offered: Option<LogRange>,
     /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
     saves_itself: bool,
     /// The application allows saving [XFER-39].
     allowed: bool,
-    /// The save that is due, if any.
+    /// The checkpoint that is due to be saved, if any.
     pending: Option<PendingSave>,
     /// An operator has ordered this replica to save a checkpoint of this decree or a later one.
     ordered: Option<Decree>,
-    /// The primary has said that it is this secondary's turn to save.
+    /// Whether the primary has given this secondary permission to save a checkpoint.
     has_turn: bool,
-    /// Set when this secondary has finished a save and must return its permission to save to the primary. Returning the permission prevents
-    /// a member that always has a save due from starving the others.
+    /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back. Otherwise a member that
+    /// always has a checkpoint due would keep the others from saving theirs.
     gives_turn_back: bool,
     /// The last executed decree, and the last time at which the application was making progress, saving or idle.
     progress: (Decree, Instant),
-    /// The oldest save runs in the background, while the application continues to execute.
+    /// Whether the oldest running checkpoint save is in the background, so that the application continues to execute.
     is_aside: bool,
     /// The decrees of the checkpoints that the application is saving, oldest first.
     saving: VecDeque<Decree>,
-    /// When the oldest save began.
+    /// When the oldest running checkpoint save began.
     saving_since: Instant,
     /// The duration of the last successful save.
     last_save: Duration,
-    /// The application has executed this decree, and waits for `Save` or `Release`.
+    /// The decree after which the application has paused, until it receives `Apply::Save` or `Apply::Release`.
     held_at: Option<Decree>,
     /// After a failed save, no other save starts before this time.
     retry_at: Option<Instant>,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     copy_at: Option<Decree>,
-    /// When to ask the secondaries for a checkpoint to copy (Tcp in the specification).
+    /// When to ask the secondaries for a checkpoint to copy (the specification calls this timer `Tcp`).
     query_at: Option<Instant>,
-    /// The transfer that copies the checkpoint for `copy_at`.
+    /// The id of the running fetch, if a checkpoint is being copied from another member as `copy_at` requests.
     copying: Option<FetchId>,
     /// The number of failed copies in a row.
     copy_failures: u32,
     /// The address that the last checkpoint was requested from. After a failed copy, other sources are preferred.
     copy_source: Option<SocketAddrV4>,
-    /// No copy starts before this time.
+    /// The earliest time at which the next copy of a checkpoint may start.
     copy_after: Instant,
     /// The free space on the disk, as last reported.
     free_space: u64,
@@ -181,12 +181,12 @@ impl Checkpointing {
         self.current.get_or_insert(CheckpointInfo { decree: Decree::ZERO, size: 0 });
     }
 
-    /// An election cancels a pending save, unless the application requested it [XFER-40].
+    /// Cancels a pending save because of an election, unless the application requested that save [XFER-40].
     pub(super) fn cancel_automatic_save(&mut self) {
         self.pending.take_if(|pending| !pending.requested);
     }
 
-    /// A request asked for a checkpoint after `decree`. The application pauses after that decree [XFER-35].
+    /// Schedules a checkpoint after `decree`, because a client request asked for one. The application pauses after that decree [XFER-35].
     pub(super) fn request_at(&mut self, decree: Decree) {
         self.pending = Some(PendingSave { at: decree, requested: true });
         self.held_at = Some(decree);
@@ -206,7 +206,7 @@ impl Checkpointing {
         self.offered = offered;
     }
 
-    /// The log and the checkpoint from which other members may learn.
+    /// Returns the range of the log and the checkpoint that other members may fetch from this replica.
     pub(super) fn offered(&self, cx: &Context) -> LogRange {
         let own = self.log_range(cx);
         self.offered.map_or(own, |offered| LogRange {
@@ -242,7 +242,7 @@ impl Checkpointing {
     /// replica saves the checkpoint itself.
     pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
         if self.copies_checkpoints(cx) {
-            // A new member may be waiting for the first checkpoint.
+            // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for one.
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
             }
@@ -270,8 +270,8 @@ impl Checkpointing {
         self.is_aside = true;
     }
 
-    /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns whether this replica is saving one, or is
-    /// waiting for permission.
+    /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns true if this replica is either saving a
+    /// checkpoint or waiting for permission to do so.
     pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
         self.has_turn = has_turn && !gives_back;
@@ -280,20 +280,21 @@ impl Checkpointing {
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
         }
-        // A member whose application hangs would keep its turn to save a checkpoint for ever, and no member could delete its logs.
+        // Members take turns saving checkpoints. Without these timeouts, a member whose application hangs would keep its turn for ever, and
+        // no member could delete its logs.
         let is_overdue =
             self.is_saving() && cx.now.since(self.saving_since) >= SAVE_TIMEOUT.max(2 * self.last_save);
         let hangs = is_overdue || cx.now.since(self.progress.1) >= STALL_TIMEOUT;
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
-    /// Returns true if this member needs the primary's permission before it saves. While there is no primary, no member starts a save, so
-    /// that some member is free to start an election. If a request triggers the checkpoint, no permission is needed, because the state must
-    /// be saved at exactly that decree.
+    /// Returns true if this member must wait for the primary's permission to save a checkpoint. Members also wait while there is no
+    /// primary, so that saving does not keep them all from starting an election. A checkpoint that a request triggers needs no permission,
+    /// because the state must be saved at exactly that decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
-        // The first checkpoint does not wait for the primary's permission, because an election may be impossible until a new member has
-        // copied it.
+        // Saving the first checkpoint needs no permission from the primary, because an election may be impossible until a new member has
+        // copied that checkpoint.
         let is_first = !self.exists() && self.ordered.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
             || is_first
@@ -307,8 +308,8 @@ impl Checkpointing {
         let by_time = !cx.settings.max_checkpoint_interval.is_zero();
         let saves =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
-        // Log files are named after decrees, in ascending order. The current file may be named after an uncommitted vote of an earlier
-        // term, so the next decree may be too low to start a new file.
+        // Each log file is named after a decree, and the names must ascend. The current file may be named after an uncommitted vote of an
+        // earlier term. In that case, the next decree may be too low to serve as the name of a new file.
         by_time || saves || (cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next()))
     }
 
@@ -320,8 +321,8 @@ impl Checkpointing {
         if !decree.follows(accepted) || !cx.log.may_start(decree) || !(cx.log.is_full() || by_time) {
             return false;
         }
-        // Decree 1 never starts a file. Otherwise this replica would no longer serve decree 0 after a restart, and a legacy member that is
-        // still at decree 0 could not catch up [HARD-397].
+        // Decree 1 never starts a new log file. Otherwise this replica would no longer serve decree 0 after a restart, and a legacy member
+        // that is still at decree 0 could not catch up [HARD-397].
         decree != Decree(1)
     }
 
@@ -345,8 +346,8 @@ impl Checkpointing {
             && !is_due(self.due_at, cx.now)
     }
 
-    /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves the checkpoint, and a primary
-    /// copies it [XFER-29].
+    /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its own checkpoint, whereas a
+    /// primary copies one from another member [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
         let Some(first) = cx.log.newest_first_vote() else { return };
         let wanted = self.pending.is_some() || self.copy_at.is_some();
@@ -381,8 +382,8 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // Resume the paused application unless its current state still has to be saved. If that save was ordered before the application
-        // asked for it, the application has already resumed.
+        // The application pauses after a request that asks for a checkpoint. End the pause, unless a save of that state still has to be
+        // ordered. If the engine ordered that save before the request was executed, the application has already resumed.
         let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
         if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
@@ -462,8 +463,8 @@ impl Checkpointing {
         self.ordered.take_if(|at| *at <= checkpoint.decree);
     }
 
-    /// Runs two timers: the retry delay after a failed save, and the query timer (Tcp in the specification). When the query timer fires, a
-    /// primary asks the other members for a checkpoint to copy [PROTO-176].
+    /// Runs two timers: the retry delay after a failed save, and the query timer (which the specification calls `Tcp`). When the query
+    /// timer fires, a primary asks the other members for a checkpoint to copy [PROTO-176].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         // Clear an expired retry time. The save may still wait for something else, and a deadline in the past would make the event loop
         // spin.
@@ -473,7 +474,7 @@ impl Checkpointing {
         }
         if cx.role == Role::Primary && self.copy_at.is_some() {
             if cx.now >= self.copy_after + cx.settings.checkpoint_query_interval {
-                // No other source has answered, so the last one may be used again.
+                // No other member has replied, so allow another copy from the source that was tried last.
                 self.copy_source = None;
             }
             out.query_status(cx, Destination::AllPeers);
@@ -502,7 +503,7 @@ impl Checkpointing {
         }
     }
 
-    /// Returns the checkpoint, if this transfer has copied the wanted one.
+    /// Handles the end of the transfer `fetch`. Returns the checkpoint if `fetch` is the running checkpoint copy and has succeeded.
     pub(super) fn end_copy(
         &mut self,
         cx: &Context,

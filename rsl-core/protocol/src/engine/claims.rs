@@ -1,9 +1,9 @@
 //! Limits the engine's trust in a report that comes from only one member [HARD-391].
 //!
 //! A member may report something wrong: that the set has another configuration, that this replica is behind, that it has a checkpoint. Only
-//! a majority's acceptance, or a log or checkpoint that can be fetched, confirms a report. So the engine acts on a report, and ignores
-//! further reports of that kind from that member for a while, unless the first report proves right. The pause doubles each time, up to an
-//! election delay.
+//! a majority's acceptance, or a log or checkpoint that can be fetched, confirms a report. The engine acts on a member's first report. It
+//! then ignores that member's reports of the same kind for a while, unless the first one proves right. This backoff doubles each time, up
+//! to an election delay.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::types::{Decree, Instant, MemberId, Position};
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// How long a wrong report is remembered, as a multiple of the initial backoff.
 const MEMORY: u32 = 64;
-/// The operator is informed after this many reports that proved wrong.
+/// The operator is informed once this many reports from one member have proved wrong.
 const REPORT_AFTER: u32 = 4;
 /// How long a primary or candidate waits for a majority to reply after a member has reported it as stale.
 const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ const MAX_JOIN_REQUESTS: u32 = 16;
 pub enum Claim {
     /// The member is in the configuration with this number.
     Configuration(u32),
-    /// This configuration is defunct.
+    /// The configuration with this number is defunct (retired).
     Defunct(u32),
     /// The member has accepted this vote or promised this ballot.
     Position(Position),
@@ -55,15 +55,16 @@ impl fmt::Display for Claim {
     }
 }
 
-/// The topic of a member's report. Each topic has its own backoff, because a member can be wrong on one topic and right on others.
+/// The topic of an unconfirmed report from another member. After a wrong report, the member is ignored for a while on that topic only,
+/// because it may be right on the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// The set has a later configuration.
+    /// The member reports that the set has a later configuration.
     Configuration,
-    /// The member reports a later configuration, and has already been sent many `JoinRequest`s. This has its own backoff, because the
-    /// invitations may arrive long after the requests.
+    /// The member reports a later configuration, but has left many `JoinRequest`s unanswered. This backoff is separate from that of
+    /// `Configuration`, because the answers may arrive long after the requests.
     UnansweredJoin,
-    /// This replica's configuration is defunct.
+    /// The member reports that this replica's configuration is defunct (retired).
     Defunct,
     /// The member has accepted a vote that this replica does not have.
     Position,
@@ -86,9 +87,9 @@ struct Backoff {
 /// Members' reports that turned out to be wrong, and reports that are not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    /// The reports that are ignored at present.
+    /// The backoff for each member and topic. The member's reports on that topic are ignored until the backoff ends.
     ignored: BTreeMap<(MemberId, Subject), Backoff>,
-    /// For each member that says that this primary or candidate is out of date: the time and the contents of its first such report.
+    /// The members that have reported this primary or candidate as stale, each with the time and contents of its first such report.
     objections: BTreeMap<MemberId, (Instant, Claim)>,
     /// The number of JoinRequests sent to each member in this configuration.
     join_requests: BTreeMap<MemberId, u32>,
@@ -104,7 +105,7 @@ impl Claims {
         self.objections.clear();
     }
 
-    /// Clears the members' objections, which applied only to this replica's previous role.
+    /// Forgets which members have reported this replica as out of date. Those reports applied only to its previous role.
     pub(super) fn role_changed(&mut self) {
         self.objections.clear();
     }
@@ -140,13 +141,13 @@ impl Claims {
         let (key, is_member) = ((member, subject), |(other, _)| cx.peers.contains_key(&other));
         cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
         self.ignored.insert(key, Backoff { times, pause, until: cx.now + pause });
-        // Refusals are normal while several candidates compete.
+        // Do not alert the operator to refused votes or Prepares. They are normal while several candidates compete.
         if times >= REPORT_AFTER && subject != Subject::Refusal {
             out.report(Report::Unproved { member, claim });
         }
     }
 
-    /// Ends the backoff, because the member's report has proved correct.
+    /// Stops ignoring the reports of `member` about `subject`, because one has proved correct.
     pub(super) fn end_back_off(&mut self, member: MemberId, subject: Subject) {
         self.ignored.remove(&(member, subject));
     }
@@ -188,7 +189,8 @@ impl Claims {
             "only a primary or candidate can be out of date"
         );
         let is_member = |other| cx.peers.contains_key(&other);
-        // A full table keeps the oldest objection, because that objection determines how long a candidate waits.
+        // If the table is full, evict the newest report. The oldest report must stay, because its time determines how long a candidate
+        // waits.
         cx.settings.limits.make_room(&mut self.objections, member, is_member, |(since, _)| Reverse(*since));
         self.objections.entry(member).or_insert((cx.now, claim));
         let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();

@@ -1,4 +1,4 @@
-//! Decides which steps of a turn (one call of the engine) an event needs. Under load, most events need few steps or none.
+//! Decides how much processing an event needs. Under load, most events need only part of the engine's work, or none.
 
 use super::context::Role;
 use super::core::Engine;
@@ -8,11 +8,12 @@ use crate::wire::{Kind, Message};
 /// How much of the engine's work an event needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// The event needs no call of the engine yet. It has no effect by itself, and can wait a few milliseconds for another event.
+    /// The driver need not call the engine for this event yet. The event has no effect by itself, so it can wait a few milliseconds and be
+    /// handled together with another event.
     Bookkeeping,
-    /// The event needs only the work that [`Engine::handle_reads`] does.
+    /// The event concerns only reads, so the fast path [`Engine::handle_reads`] is enough.
     Reads,
-    /// The event needs a full call of the engine.
+    /// The event needs all of the engine's processing steps.
     Everything,
 }
 
@@ -29,8 +30,8 @@ impl Engine {
             {
                 Concern::Everything
             }
-            // No call of the engine is needed: the outbox sends a secondary's acknowledgement by itself, and a primary still waits for the
-            // other members.
+            // This event needs only bookkeeping. On a secondary, the outbox sends the acknowledgement by itself. A primary is still waiting
+            // for the other members' acknowledgements.
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
@@ -46,7 +47,8 @@ impl Engine {
             Event::Read(_) => Concern::Reads,
             Event::Message { message, .. } => match message.kind() {
                 Kind::ReadIndexQuery => Concern::Reads,
-                // The primary's answer may tell a secondary that the secondary's newest vote is chosen.
+                // Only a primary takes the fast path for this message. A secondary may learn from the message that its newest vote is
+                // chosen, and then needs a full call of the engine.
                 Kind::ReadIndexResponse
                     if leads && message.header().configuration == self.cx.configuration.number =>
                 {

@@ -1,4 +1,5 @@
-//! The trait for comparisons of the engine with the model of the legacy library. A service's node calls [`Engine`] directly.
+//! A trait that allows the engine to be compared with the model of the legacy library. In a real service, the node calls [`Engine`]
+//! directly.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
 use crate::wire::{Message, Reach, StatusResponse, Vote};
 
-/// One replica's consensus. The methods are those of [`Engine`]. An implementation that lacks a feature omits the methods of that feature.
+/// The consensus state machine of one replica, with the same methods as [`Engine`]. An implementation omits the methods of any feature that
+/// it lacks.
 #[rustfmt::skip]
 pub trait Consensus: Sized + Send {
     /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy replicas do not. Only a node that
@@ -24,23 +26,23 @@ pub trait Consensus: Sized + Send {
         Self::start(settings, disk, options, seed, now)
     }
 
-    /// Handles the events and the due timers (one turn), and adds all its results to `output`.
+    /// Handles one batch of events and the timers that are due, and adds all results to `output`.
     fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
         let inputs = events.into_iter().filter_map(|event| input_or_notice(event, |notice| self.notice(notice))).collect();
         self.step(now, inputs, output);
     }
 
-    /// [`open`](Self::open) with the defaults.
+    /// Starts the replica like [`open`](Self::open), with the default options.
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
     /// Handles the inputs and appends what the driver has to do to `effects`.
     fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>);
-    /// The latest time for the next call of the engine; `None` if only an input requires one.
+    /// Returns the time by which the engine must be called again, or `None` if no call is needed until an input arrives.
     fn deadline(&self) -> Option<Instant>;
     /// The protocol version that the replica speaks.
     fn version(&self) -> ProtocolVersion;
-    /// A copy of the state for readers.
+    /// Returns a copy of the replica's current status.
     fn status(&self) -> Status;
-    /// The role.
+    /// Returns the replica's current role.
     fn role(&self) -> Role;
     /// Whether the application knows that this replica is the primary [PROTO-128].
     fn is_primary(&self) -> bool;
@@ -48,12 +50,12 @@ pub trait Consensus: Sized + Send {
     fn promised(&self) -> Ballot { self.status().promised }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
-    /// Returns the data-loss marker that the driver must persist in the member directory, if any.
+    /// Returns a marker if this replica may have lost data. The driver must persist the marker in the member directory.
     fn return_mark(&self) -> Option<Position> { None }
-    /// Whether the directory may have lost promises or votes, so that the replica does not vote.
+    /// Whether the member directory may have lost promises or log entries. If so, this replica does not vote.
     fn must_relearn(&self) -> bool { false }
 
-    /// [`recover`](Self::recover) with options.
+    /// Starts the replica like [`recover`](Self::recover), and also applies `options`.
     fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Self {
         let mut core = Self::recover(settings, disk, seed, now);
         core.restore_votes(options.votes);
@@ -77,7 +79,7 @@ pub trait Consensus: Sized + Send {
         }
     }
 
-    /// A [`turn`](Self::turn) with all its results.
+    /// Calls [`turn`](Self::turn), and collects the effects, the ready reads and the progress in `output`.
     fn step(&mut self, now: Instant, inputs: Vec<Input>, output: &mut Output) {
         self.turn(now, inputs, &mut output.effects);
         output.reads = self.take_reads().max(output.reads);
@@ -121,7 +123,7 @@ pub trait Consensus: Sized + Send {
     #[doc(hidden)] fn introductions(&self) -> Option<Vec<(MemberId, Message)>> { Some(Vec::new()) }
 }
 
-/// Implements methods of the trait by the engine's own methods of the same name.
+/// Implements trait methods by delegating to the `Engine` methods of the same name.
 macro_rules! forward {
     (&self: $($name:ident -> $result:ty,)*) => {
         $(fn $name(&self) -> $result { Engine::$name(self) })*

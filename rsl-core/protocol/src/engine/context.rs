@@ -15,8 +15,8 @@ use crate::wire::{Header, Reach, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The size limit for early retries with fast fail-over. A vote is resent early only if it fits the limit. A Prepare is resent early if the
-/// newest vote fits, because the replies may carry that vote.
+/// The size of the largest vote that is resent early with fast fail-over. A Prepare is resent early only if the newest vote is within this
+/// limit, because the replies may carry that vote.
 pub(super) const SHORT_VOTE: usize = 16 << 10;
 
 /// The shortest time between two heartbeats.
@@ -25,14 +25,14 @@ pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
 /// Members that lose their primary at the same moment start their elections one after another, this far apart.
 const STAGGER: Duration = Duration::from_millis(15);
 
-/// The log hangs if a record waits longer than this for stable storage. No election starts meanwhile.
+/// The log counts as hung if a record takes longer than this to become durable. A replica with a hung log starts no election.
 const LOG_HANG_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
     deadline.is_some_and(|deadline| now >= deadline)
 }
 
-/// What a replica does at present. StatusResponse carries these numbers.
+/// The current role of a replica. The discriminants are sent in `StatusResponse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Role {
@@ -48,7 +48,7 @@ pub enum Role {
     Initializing = 4,
 }
 
-/// Another member of the voting configuration.
+/// Another member of the configuration in which this replica currently votes.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) node: Node,
@@ -90,15 +90,15 @@ pub(super) struct Term {
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) settings: Parameters,
-    /// How long a secondary waits for a vote before it starts an election. Randomized at the start and by
-    /// ChangeElectionDelay [PROTO-123].
+    /// How long a secondary waits for a vote before it starts an election. The value is randomized at startup and at each call of
+    /// `ChangeElectionDelay` [PROTO-123].
     pub(super) election_delay: Duration,
-    /// A random id for this run of the replica, above 0 and below 2^56. Query numbers start at this value, so that a stale reply from
-    /// before a restart matches no current query.
+    /// A random id that is chosen at each start of the replica. It is above 0 and below 2^56. Query numbers start at this value, so that a
+    /// stale reply from before a restart matches no current query.
     pub(super) run: u64,
     /// The time of the current call of the engine.
     pub(super) now: Instant,
-    /// The replica has ended. The engine refuses commands and ignores messages.
+    /// The replica has stopped. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
     /// This replica has diverged: the requests that it executed differ from those of a majority. It stays inactive.
     pub(super) differs: bool,
@@ -106,8 +106,7 @@ pub(super) struct Context {
     pub(super) role: Role,
     /// The protocol version of the messages that this replica sends. Never falls while the process runs [PROTO-43].
     pub(super) version: ProtocolVersion,
-    /// The newest accepted vote. It is in the log, unless it is the empty vote that stands for the first decree of a
-    /// configuration before anybody has proposed one.
+    /// The newest accepted vote. It is in the log, except before the first proposal of a configuration, when it is an empty placeholder.
     pub(super) accepted: Vote,
     /// The highest ballot that this replica has promised or accepted. Never falls, and is never below `accepted.ballot()`
     /// [PROTO-14]. Its log record may not be durable yet, so `send` holds back every message that depends on it.
@@ -183,7 +182,7 @@ impl Context {
         self.peers.get(&member).is_some_and(|peer| peer.votes)
     }
 
-    /// A peer is known by its id and source address together.
+    /// Returns true if `member` is a peer and the message came from that peer's IP address.
     pub(super) fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
         self.peers.get(&member).is_some_and(|peer| peer.ip() == *from.address.ip())
     }
@@ -201,7 +200,7 @@ impl Context {
         vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
     }
 
-    /// Notes how far a peer has acknowledged the votes of this primary.
+    /// Records the highest decree that `member` has acknowledged to this primary, together with the member's vote payload.
     pub(super) fn note_peer_vote(&mut self, member: MemberId, decree: Decree, payload: u64) {
         if let Some(peer) = self.peers.get_mut(&member) {
             // Cap the decree at this primary's newest vote, because the peer cannot have accepted a vote that was never proposed.
@@ -238,8 +237,8 @@ impl Context {
             self.durable_acceptor_state();
         // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
         let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
-        // Ranking a ballot needs the member list, which is unknown for an earlier configuration, so use rank 0 in that case. A rank that is
-        // too low is safe, because it causes no false report of data loss.
+        // `Reach::rank` needs the member list to convert a ballot into a number. That list is unknown for an earlier configuration, so use
+        // 0 in that case. A number that is too low is safe, because it causes no false report of data loss.
         let is_current = configuration == self.configuration.number;
         Reach {
             committed: self.passed.max(proved).min(position.decree),
@@ -262,8 +261,8 @@ impl Context {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
 
-    /// How long a primary may make no progress. The time covers at least two resends, because one lost packet is no
-    /// reason to step down [HARD-323].
+    /// Returns how long a primary may go without progress before it steps down. The time covers at least two resends, so that one lost
+    /// packet is tolerated [HARD-323].
     pub(super) fn majority_timeout(&self) -> Duration {
         let limit = self.settings.majority_timeout.unwrap_or(self.election_delay);
         limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)

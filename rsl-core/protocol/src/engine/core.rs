@@ -30,12 +30,11 @@ use super::turn::Deferred;
 use super::window::LogWindow;
 use crate::types::Instant;
 
-/// One replica's consensus.
+/// The consensus state machine of one replica.
 ///
-/// docs/spec/protocol.md uses short symbols for the fields of the context and the parts:
-/// A = `accepted`, P = `promised`, SB = `acceptor.highest_seen`, N =
-/// `configuration`, D = `membership.defunct`, O, R and SQ = `outstanding`, `acks` and `queue` of the `proposer`, VC = `acceptor.cache`,
-/// LE = `executed`, LP = `passed`.
+/// docs/spec/protocol.md uses short symbols for the fields of the context and the parts: A = `accepted`, P = `promised`, SB =
+/// `acceptor.highest_seen`, N = `configuration`, D = `membership.defunct`, O, R and SQ = `outstanding`, `acks` and `queue` of the
+/// `proposer`, VC = `acceptor.cache`, LE = `executed`, LP = `passed`.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) cx: Context,
@@ -134,7 +133,7 @@ impl Engine {
         engine
     }
 
-    /// Ends this replica: aborts all requests [PROTO-168]. Later calls of the engine do nothing.
+    /// Stops this replica and aborts all requests [PROTO-168]. Later calls of the engine do nothing.
     pub(super) fn shut_down(&mut self, reason: StopReason) {
         self.proposer.release_execution(&mut self.out);
         self.proposer.abort_proposals(&mut self.out, AbortReason::ShuttingDown);

@@ -14,7 +14,7 @@ use crate::format::{Progress, Record};
 use crate::types::{Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
 use crate::wire::{Message, StatusResponse, Vote};
 
-/// The [`Parameters`] that have no default.
+/// The fields of [`Parameters`] that have no default.
 #[expect(missing_docs, reason = "its successor explains the same names")]
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -65,7 +65,7 @@ pub struct Options {
     pub spreads_primaries: bool,
 }
 
-/// An [`Event`] for [`Engine::step`].
+/// The form of an [`Event`] that drivers of earlier releases pass to [`Engine::step`].
 #[expect(missing_docs, reason = "its successor explains the same names")]
 #[derive(Debug)]
 #[expect(
@@ -108,7 +108,7 @@ pub enum Notice<'a> {
     FastFailoverOff,
 }
 
-/// Converts the settings in both directions, field by field.
+/// Generates field-by-field conversions between `Parameters` and the older `Settings` and `Options`.
 macro_rules! same_fields {
     (Settings: $($setting:ident)*; Options: $($option:ident)*) => {
         fn join(settings: Settings, options: &Options) -> Parameters {
@@ -126,7 +126,7 @@ macro_rules! same_fields {
             }
         }
 
-        /// The arguments for a `Consensus` implementation of an earlier release.
+        /// Converts the arguments to the form that a `Consensus` implementation of an earlier release expects.
         pub(super) fn split(parameters: Parameters, restart: Restart) -> (Settings, Recovered, Options) {
             let Restart { recovered, votes, progress, lacks_state } = restart;
             let options = Options { votes, progress, lacks_state, $($option: parameters.$option,)* };
@@ -151,7 +151,7 @@ impl From<Settings> for Parameters {
     }
 }
 
-/// Converts the events in both directions, variant by variant.
+/// Generates variant-by-variant conversions between `Event` and the older `Input` and `Notice`.
 macro_rules! same_variants {
     (Input: $($input:ident $fields:tt),*; Notice: $($notice:ident $(($value:ident))?),*) => {
         impl From<Input> for Event {
@@ -172,7 +172,8 @@ macro_rules! same_variants {
             }
         }
 
-        /// Converts the event to the `Input` of earlier releases. If they treat the event as a `Notice`, passes it to `notify` instead.
+        /// Converts the event to the `Input` type of earlier releases. If those releases treat the event as a `Notice`, passes it to
+        /// `notify` instead.
         pub(super) fn input_or_notice(event: Event, notify: impl FnOnce(Notice<'_>)) -> Option<Input> {
             match event {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
@@ -196,13 +197,13 @@ same_variants! {
 }
 
 impl Engine {
-    /// [`open`](Self::open) with the defaults.
+    /// Starts the engine like [`open`](Self::open), with the default options.
     #[must_use]
     pub fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Engine {
         Engine::open(settings.into(), disk.into(), seed, now)
     }
 
-    /// Like [`open`](Self::open).
+    /// Starts the engine like [`open`](Self::open), but takes the argument types of earlier releases.
     #[must_use]
     pub fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Engine {
         let parameters = join(settings, &options);
@@ -210,17 +211,17 @@ impl Engine {
         Engine::open(parameters, Restart { recovered: disk, votes, progress, lacks_state }, seed, now)
     }
 
-    /// Takes an event between two turns. [`deadline`](Self::deadline) says when the next turn is due.
+    /// Handles an event between two calls of `turn`. [`deadline`](Self::deadline) says when the next call is due.
     pub fn notice(&mut self, notice: Notice<'_>) {
         self.take_event(notice.into(), &mut Deferred::default());
     }
 
-    /// Like [`handle`](Self::handle).
+    /// Works like [`handle`](Self::handle), but takes the `Input` type of earlier releases.
     pub fn step(&mut self, now: Instant, inputs: Vec<Input>, output: &mut Output) {
         self.handle(now, inputs.into_iter().map(Event::from).collect(), output);
     }
 
-    /// Handles the inputs, and returns only the effects.
+    /// Handles `inputs` and appends the resulting effects to `effects`. The rest of the engine's output is not returned.
     pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
         self.run_turn(now, &mut inputs.into_iter().map(Event::from).collect(), effects);
     }

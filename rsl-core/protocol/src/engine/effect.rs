@@ -25,20 +25,20 @@ use crate::format::{Progress, Record};
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, ProtocolVersion};
 use crate::wire::{Message, PrimaryCookie, Vote};
 
-/// Number of an append, counted from 1 after each start of the replica.
+/// The sequence number of a log append, counted from 1 after each start of the replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendSeq(pub u64);
 
-/// Number of a question to the application.
+/// Identifies a `Question` that the engine has asked the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuestionId(pub u64);
 
-/// Number of a transfer.
+/// Identifies one transfer of log records or of a checkpoint from another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FetchId(pub u64);
 
-/// The application's handle on a request that it submitted here. It is neither `Clone` nor `Copy`, so that each
-/// token ends in exactly one `Apply::Execute` or `Apply::Abort` [DEC-12].
+/// Identifies a request that the application submitted at this replica. The type is neither `Clone` nor `Copy`, so that each token is
+/// returned in exactly one `Apply::Execute` or `Apply::Abort` [DEC-12].
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestToken(pub u64);
 
@@ -47,12 +47,12 @@ impl RequestToken {
     pub const OTHER: RequestToken = RequestToken(u64::from_le_bytes(*b"RSLOTHER"));
 }
 
-/// The application's handle on a configuration change that it requested here. It is moved like a
-/// [`RequestToken`].
+/// Identifies a configuration change that the application requested at this replica. Like [`RequestToken`], it is neither `Clone` nor
+/// `Copy`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ChangeToken(pub u64);
 
-/// The application's handle on a call of Bootstrap. It ends in one `Effect::BootstrapEnded`.
+/// Identifies one `Bootstrap` call of the application. The token is returned in exactly one `Effect::BootstrapEnded`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BootstrapToken(pub u64);
 
@@ -61,11 +61,11 @@ pub struct BootstrapToken(pub u64);
 pub enum BootstrapResult {
     /// The new configuration has elected a primary.
     Success,
-    /// The set is invalid in the current protocol version.
+    /// The member list is invalid in the current protocol version.
     InvalidParameter,
     /// The replica already belongs to a set that has had a primary.
     AlreadyBootstrapped,
-    /// This replica is not in the set, the replica has adopted another set, or the time is over.
+    /// This replica is not in the member list, or has adopted a different list, or the call has timed out.
     Failed,
 }
 
@@ -76,9 +76,9 @@ pub enum Effect {
     Append {
         /// The number of the append: one more than the last.
         seq: AppendSeq,
-        /// The record.
+        /// The record to append to the log.
         record: Record,
-        /// Start a new log file with this record; the file is named after this decree [STOR-23].
+        /// If set, this record starts a new log file, which is named after the given decree [STOR-23].
         new_log: Option<Decree>,
     },
     /// Send a message.
@@ -114,43 +114,42 @@ pub enum Effect {
     },
     /// Work for the thread that runs the application.
     Apply(Apply),
-    /// Start a transfer from the learn port of another replica.
+    /// Start fetching log records or a checkpoint from the learn port of another replica.
     Fetch {
-        /// The number of the transfer.
+        /// The id of the fetch.
         fetch: FetchId,
         /// The learn port to connect to.
         from: SocketAddrV4,
-        /// The message to send there: FetchVotes or FetchCheckpoint.
+        /// The message to send to the learn port: `FetchVotes` or `FetchCheckpoint`.
         request: Message,
-        /// What the transfer brings.
+        /// The kind of data to fetch.
         kind: FetchKind,
     },
-    /// Stop a transfer. The engine ignores whatever still arrives from it.
+    /// Stop fetching from another member. The engine ignores any data that still arrives for this fetch.
     CancelFetch(FetchId),
     /// There is a new checkpoint. Serve the log files from `serve_from` on, and delete what the retention settings
     /// allow [STOR-55] [STOR-57].
     CleanUp {
-        /// The name of the oldest log file that is still served.
+        /// The decree that names the oldest log file that is still served.
         serve_from: Decree,
     },
-    /// Write the highest defunct configuration number to `defunct.txt`, but only when the append is durable
-    /// [STOR-8].
+    /// Write the highest defunct (retired) configuration number to `defunct.txt`, once the log append `after` is durable [STOR-8].
     PersistDefunct {
-        /// The highest defunct configuration number.
+        /// The number of the newest configuration that is defunct (replaced by a later one).
         through: u32,
-        /// The log append that must be durable first. Its vote proves that the configuration is defunct.
+        /// The log append that must be durable first, because the appended vote proves that the configuration is defunct (retired).
         after: Option<AppendSeq>,
     },
-    /// A majority has accepted a decree that this replica proposed; for statistics [PROTO-184].
+    /// Reports that a majority has accepted a decree that this replica proposed. The driver uses this for statistics [PROTO-184].
     Voted {
-        /// The decree.
+        /// The decree that a majority has accepted.
         decree: Decree,
-        /// The time from the proposal to the majority.
+        /// The time from proposing the decree until a majority accepted it.
         took: Duration,
     },
     /// Inform the operator.
     Report(Report),
-    /// The replica has ended. No effect follows.
+    /// The replica has stopped. This is the last effect.
     Stop(StopReason),
 }
 
@@ -170,7 +169,7 @@ pub enum Destination {
 pub enum Question {
     /// May this replica become primary, and with which cookie [PROTO-124]?
     CanBecomePrimary,
-    /// May this replica answer the message positively [PROTO-85]?
+    /// Asks the application whether this replica may acknowledge a vote or a Prepare [PROTO-85].
     AcceptMessage {
         /// The sender.
         from: MemberId,
@@ -186,9 +185,9 @@ pub enum Apply {
     Execute {
         /// The chosen vote.
         vote: Vote,
-        /// One token per request if the application submitted any of them to this replica, else empty.
+        /// One token for each request in the vote. Empty if the application submitted none of those requests to this replica.
         tokens: Vec<RequestToken>,
-        /// The token of the configuration change, if the application requested it here.
+        /// The token of the configuration change, if the application requested the change on this replica.
         change: Option<ChangeToken>,
     },
     /// This replica will not complete a configuration change that the application requested here [PROTO-145].
@@ -209,25 +208,25 @@ pub enum Apply {
     /// Pauses (`true`) or resumes (`false`) execution between decrees. `Status { is_primary: true }` also resumes it. The engine pauses
     /// execution if this replica wins an election while committed decrees are still unapplied [PROTO-129].
     Hold(bool),
-    /// NotifyStatus: the replica has become primary, or is no longer primary [PROTO-128] [PROTO-131]. The
-    /// driver accepts or refuses new requests from this moment; the callback follows in the order of the queue.
+    /// The replica has become primary or has stepped down [PROTO-128] [PROTO-131]. The driver starts or stops accepting requests at once,
+    /// but the `NotifyStatus` callback runs only after the work queued before it.
     Status {
-        /// The new role.
+        /// Whether the replica is now primary.
         is_primary: bool,
     },
-    /// NotifyPrimaryRecovered. Skip it if the replica is no longer primary at that moment [PROTO-130].
+    /// Call the application's `NotifyPrimaryRecovered`, unless the replica is no longer primary by then [PROTO-130].
     PrimaryRecovered,
     /// The first member set is persisted. Call StateSaved for checkpoint 0, then NotifyConfigurationChanged
     /// without a cookie [PROTO-162] [HARD-350].
     MembersPersisted,
     /// Save a checkpoint directly after executing decree `at`, before the next decree [XFER-33].
     Save(SaveRequest),
-    /// Continue after a decree that requested a checkpoint, without saving the checkpoint now.
+    /// Resume execution after a decree that requested a checkpoint, without saving the checkpoint now.
     Release {
         /// The decree after which the application paused, as reported by `Event::Executed`.
         decree: Decree,
     },
-    /// StateCopied: the checkpoint that a primary copied in the background has arrived [XFER-25].
+    /// Calls the application's `StateCopied`, because this primary has finished copying a checkpoint in the background [XFER-25].
     StateCopied {
         /// The decree of the checkpoint.
         decree: Decree,
@@ -244,7 +243,7 @@ pub struct SaveRequest {
     pub next_vote: Option<Vote>,
     /// The highest promised ballot at this moment [STOR-40].
     pub promised: Ballot,
-    /// The version of the header. The engine has raised it already where HARD-42 requires that.
+    /// The protocol version for the checkpoint's header. The engine has already raised it if HARD-42 requires that.
     pub version: ProtocolVersion,
     /// The configuration of the saved state.
     pub configuration: Configuration,
@@ -259,14 +258,14 @@ pub enum AbortReason {
     ShuttingDown,
 }
 
-/// What a transfer brings.
+/// The kind of data that is fetched from another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchKind {
     /// Log records, delivered as `Event::Fetched`.
     Votes,
     /// A checkpoint file, which appears under its final name when it is complete.
     Checkpoint {
-        /// Its decree.
+        /// The decree of the checkpoint.
         decree: Decree,
         /// The file size that the source has announced; 0 if unknown [HARD-47].
         size: u64,
@@ -275,14 +274,13 @@ pub enum FetchKind {
     },
 }
 
-/// Why a replica ended.
+/// The reason why a replica has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
     /// The replica was too far behind and has copied a checkpoint. A restart loads it [XFER-24].
     CheckpointCopied,
-    /// The replica has given up leadership at the request of the application, and that vote is chosen
-    /// [PROTO-113].
+    /// The replica has stepped down at the application's request, and the vote that announces this is committed [PROTO-113].
     Relinquished,
     /// The application has unloaded the replica.
     Unloaded,
@@ -307,9 +305,10 @@ pub struct Output {
     /// The newest read that is ready, and its read index. The application must apply the log up to that index before it serves the read.
     /// All earlier reads are ready too, with the same index.
     pub reads: Option<(ReadToken, Decree)>,
-    /// The new contents of the progress file. The driver writes them, without a sync, once the appends in `effects` are durable.
+    /// The new contents of the progress file, which stores a lower bound on how far this member's log has reached. The driver writes the
+    /// file, without a sync, once the appends in `effects` are durable.
     pub progress: Option<Progress>,
-    /// The forwarded requests that this replica will not answer by executing them, each with the reason.
+    /// The forwarded requests that are handed back without a result, each with the reason.
     pub returned: Vec<(Write, Fate)>,
     /// The expiry time of the read lease. Until then, reads can be served from the locally committed decrees. The driver must apply a new
     /// value, even `None`, before it performs any effect.

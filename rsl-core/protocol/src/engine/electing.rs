@@ -1,4 +1,5 @@
-//! The procedures that change the role: status round, admission, election and transfer of leadership.
+//! The procedures that change this replica's role: querying the other members' status, gaining the right to vote, holding an election and
+//! transferring leadership.
 
 use std::net::Ipv4Addr;
 
@@ -18,7 +19,7 @@ use crate::types::{Ballot, Decree, MemberId, RareBranch};
 use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
 
 impl Engine {
-    /// Lets an inactive replica start when it is a member of the configuration [PROTO-59] [PROTO-162].
+    /// Activates an inactive replica if it is a member of the current configuration [PROTO-59] [PROTO-162].
     pub(super) fn enter_configuration(&mut self) {
         if self.cx.role != Role::Inactive || self.cx.stopped || self.cx.differs {
             return;
@@ -28,8 +29,8 @@ impl Engine {
             self.rebuild_peers();
             self.initialize();
         } else if self.membership.invites_members(&self.cx) && self.cx.peers.is_empty() {
-            // This replica has left the set and was restarted. It still invites the new members, because they may not
-            // receive their configuration from any other member.
+            // This replica has left the set and was restarted. It still invites the new members to join, because it may be the only replica
+            // that sends them the new configuration.
             self.rebuild_peers();
         }
     }
@@ -54,29 +55,29 @@ impl Engine {
         }
     }
 
-    /// Asks this member again, if a status round still lacks its answer.
+    /// Resends the status query to `member`, if it has not answered in the current round.
     pub(super) fn repeat_status_query(&mut self, member: MemberId) {
         if self.cx.role == Role::Initializing && !self.learner.is_busy() && !self.learner.has_answer(member) {
             self.out.query_status(&self.cx, Destination::Peer(member));
         }
     }
 
-    /// Returns true if a status round must query the other members. A sole voter skips the queries unless it may have lost entries that
-    /// non-voting members still hold. Its own files may not reveal such a loss.
+    /// Returns true if this replica must ask the other members for their status. A sole voter asks only if it may have lost entries that
+    /// non-voting members still hold, because its own files may not reveal such a loss.
     fn asks_others(&self) -> bool {
         !self.cx.peers.is_empty()
             && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
     }
 
-    /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. Either that member has entries
-    /// that this replica lacks, or it has not replied in this status round.
+    /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. It waits if that member has
+    /// entries that this replica lacks, or has not answered the current round of status queries.
     pub(super) fn awaits_non_voter(&self) -> bool {
         let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
         self.admission.trails_non_voter(&self.cx)
             || (self.admission.asks_non_voters(&self.cx) && lacks_answer())
     }
 
-    /// Acts on the answers of the status round.
+    /// Acts on the replies to the current round of status queries.
     fn continue_round(&mut self) {
         if self.asks_others() {
             self.decide_round();
@@ -86,8 +87,8 @@ impl Engine {
         }
     }
 
-    /// Lets a replica that may have lost promises or votes vote again, once no data is missing and its log is durable. Until then, reports
-    /// what the replica waits for.
+    /// Checks whether this replica may vote again after a possible loss of promises or log entries. It may once no data is missing and its
+    /// log is durable. Until then, this method reports what the replica is waiting for.
     pub(super) fn review_admission(&mut self) {
         if !self.must_relearn() || self.cx.stopped {
             return;
@@ -116,7 +117,8 @@ impl Engine {
     /// The facts from other parts of the engine that help to decide whether this replica may vote.
     pub(super) fn circumstances(&self) -> Circumstances {
         let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
-            // The first vote of a configuration makes the previous configuration defunct.
+            // Invitations to a configuration stop with its first vote, which retires the previous configuration. So while this replica
+            // still sends invitations, it knows of no such vote.
             self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
         } else {
             let checkpoint = self.checkpoints.current().0;
@@ -130,8 +132,7 @@ impl Engine {
         }
     }
 
-    /// Another member has shown that this directory has lost data, although the directory's own files do not show the
-    /// loss.
+    /// Handles evidence from another member that this replica has lost data, although the local files show no sign of the loss.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
         // Restart the status round even if one is already running, because the running round could lead to an election.
@@ -165,7 +166,7 @@ impl Engine {
         self.admission.admit_when_durable(&self.cx);
     }
 
-    /// SEC: follows the votes of a primary [PROTO-61].
+    /// Makes this replica a secondary (SEC in the specification) [PROTO-61].
     pub(super) fn become_secondary(&mut self) {
         self.set_role(Role::Secondary);
     }
@@ -186,22 +187,22 @@ impl Engine {
         self.proposer.enter_role(&self.cx);
     }
 
-    /// ELECT?: no member is ahead of this replica. Stands for election if an election is due and nothing
-    /// prevents it [PROTO-62].
+    /// Stands for election if an election is due and nothing prevents it. Called when no member is ahead of this replica. The specification
+    /// names this step `ELECT?` [PROTO-62].
     pub(super) fn consider_candidacy(&mut self) {
         if self.answers_rival() {
             return;
         }
         let own_ballot = self.cx.promised.member == self.cx.settings.member;
         if self.leadership.election_is_due(&self.cx) || own_ballot {
-            // A replica that takes no more requests leaves leadership to the others [HARD-322].
+            // A draining replica accepts no more requests, so it leaves leadership to the other members [HARD-322].
             let draining = self.proposer.is_draining() && !self.cx.decides_alone();
             let is_led = self.leadership.pre_vote_fails(&self.cx, &self.learner);
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            // Ignore a running save if the application has no state. Such a save would never finish, and there is no execution for it to
-            // block.
+            // A running checkpoint save that blocks execution normally keeps this replica out of the election. Ignore the save if the
+            // application has no state: it would never finish, and there is no execution to block.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
@@ -216,8 +217,8 @@ impl Engine {
         self.become_secondary();
     }
 
-    /// Answers a rival candidate whose Prepare came first, instead of competing with it. Returns whether there was such
-    /// a rival.
+    /// If another candidate's Prepare has already arrived and that candidate's log is not behind, answers the Prepare instead of starting a
+    /// competing election. Returns true in that case.
     fn answers_rival(&mut self) -> bool {
         let can_win = |(_, prepare): &(Origin, Prepare)| {
             !self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest())
@@ -244,7 +245,7 @@ impl Engine {
             || self.cx.execution_is_idle()
     }
 
-    /// The application has answered whether this replica may become primary [PROTO-121] [PROTO-124].
+    /// Handles the application's decision on whether this replica may become primary [PROTO-121] [PROTO-124].
     pub(super) fn on_may_lead(&mut self, question: QuestionId, verdict: Option<PrimaryCookie>) {
         if !self.leadership.take_question(question) {
             return;
@@ -270,7 +271,7 @@ impl Engine {
         }
     }
 
-    /// PREP: sends a Prepare with a new ballot to the other members (phase 1a) [PROTO-63].
+    /// Sends a Prepare with a new ballot to the other members. This is Paxos phase 1a, named PREP in the specification [PROTO-63].
     pub(super) fn prepare(&mut self) {
         assert!(self.cx.votes, "only a voting member stands for election");
         let ballot = self.acceptor.next_ballot(&self.cx);
@@ -284,7 +285,7 @@ impl Engine {
         let header = self.cx.with_newest(self.cx.own_header(ballot), &self.cx.newest());
         let prepare = Prepare { header, cookie: self.proposer.cookie().clone() };
         if !self.cx.decides_alone() {
-            // The Prepare leaves before it is durable here [PROTO-9], without a message checksum [PROTO-31].
+            // Send the Prepare before it is durable locally [PROTO-9]. It carries no message checksum [PROTO-31].
             self.out.send(&self.cx, Destination::AllPeers, Named::Prepare(prepare.clone()));
         }
         self.log_promise(prepare.clone());
@@ -298,7 +299,7 @@ impl Engine {
         }
     }
 
-    /// PRIM: becomes primary, and proposes the freshest vote again under the new ballot [PROTO-64].
+    /// Becomes primary, and re-proposes the vote `freshest` under the new ballot (PRIM in the specification) [PROTO-64].
     fn become_primary(&mut self, freshest: &Vote) {
         assert_eq!(
             freshest.decree(),
@@ -330,8 +331,8 @@ impl Engine {
         }
     }
 
-    /// A member refuses the votes of this primary, because it has promised a higher ballot. The primary needs a still
-    /// higher ballot before that member accepts its votes again.
+    /// Handles a member that refuses this primary's votes because it has promised a higher ballot. The primary must move to an even higher
+    /// ballot before that member accepts votes again.
     pub(super) fn on_higher_promise(&mut self, member: MemberId, claim: Claim) {
         if self.cx.is_voter(member) {
             self.on_objection(member, claim);
@@ -345,8 +346,8 @@ impl Engine {
         }
     }
 
-    /// Starts a new term, because the primary can track only a limited number of restarts of `member` per term. The member then resends its
-    /// forwarded batch [V7-37].
+    /// Starts a new term, because `member` has restarted more often than the primary can track in one term. The member then resends the
+    /// requests that it was forwarding [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

@@ -19,15 +19,15 @@ use crate::wire::{Header, LogRange, Message, Named};
 #[derive(Debug, Default)]
 pub(super) struct Emitter {
     effects: Vec<Effect>,
-    /// The numbers of the last question to the application, and of the last transfer.
+    /// The last id given to a question for the application. `next_fetch` is the same counter for transfers.
     next_question: u64,
     next_fetch: u64,
-    /// Limits the warnings that messages of other replicas can cause, by text and address [HARD-101].
+    /// Rate-limits the warnings caused by other replicas' messages, separately for each warning text and IP address [HARD-101].
     warning_limit: TopicLimits<&'static str, Ipv4Addr>,
 }
 
 impl Emitter {
-    /// Swaps the lists of effects. The engine borrows the driver's list for the duration of each call.
+    /// Swaps the emitter's list of effects with `effects`. This lets the engine borrow the driver's list for the duration of each call.
     pub(super) const fn swap(&mut self, effects: &mut Vec<Effect>) {
         mem::swap(&mut self.effects, effects);
     }
@@ -58,7 +58,8 @@ impl Emitter {
         self.send_after(to, message, after);
     }
 
-    /// Sends a message once the append `after` is durable. This overrides the message kind's default rule for waiting on the log.
+    /// Sends a message once the log append `after` is durable. Normally the kind of a message determines whether it waits for the log, but
+    /// here the caller decides.
     #[inline]
     pub(super) fn send_after(&mut self, to: Destination, message: Named, after: Option<AppendSeq>) {
         self.push(Effect::Send { to, message: message.into(), after });
@@ -70,8 +71,8 @@ impl Emitter {
 
     pub(super) fn answer_not_accepted(&mut self, cx: &Context, to: &Origin, payload: u64) {
         if cx.promised.id > MAX_BALLOT_ID {
-            // Do not reveal this ballot. A legacy primary would adopt it, and every replica that then chose a higher ballot would
-            // crash [HARD-306].
+            // The promised ballot exceeds `MAX_BALLOT_ID`, so do not send it. A legacy primary would adopt it, and every replica that then
+            // chose a higher ballot would crash [HARD-306].
             return self.report(Report::BallotsExhausted);
         }
         let header = Header { payload, ..cx.own_header(cx.promised) };
@@ -85,7 +86,8 @@ impl Emitter {
 
     pub(super) fn query_status(&mut self, cx: &Context, to: Destination) {
         if cx.log_hangs() {
-            // Skip the query, because the replica cannot act on replies while its log hangs. The next status round retries.
+            // Skip the query, because the replica cannot act on replies while its log hangs. The query is retried in the next round of
+            // status queries.
             return;
         }
         let query = cx.own_header(cx.accepted.ballot());
@@ -156,7 +158,7 @@ impl Emitter {
     pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddrV4, log: &LogRange) -> FetchId {
         let fetch = self.new_fetch();
         let decree = log.checkpointed_decree;
-        // This request always carries configuration number 1 and the empty ballot [WIRE-38].
+        // A `FetchCheckpoint` request always carries configuration number 1 and the empty ballot [WIRE-38].
         let header = Header::new(cx.version, cx.settings.member, decree, 1, Ballot::EMPTY);
         self.push(Effect::Fetch {
             fetch,
@@ -167,7 +169,7 @@ impl Emitter {
         fetch
     }
 
-    /// Aborts the requests of a command that this replica cannot execute.
+    /// Rejects a `Command` that this replica cannot carry out, and reports the failure to the application.
     pub(super) fn refuse(&mut self, command: Command, reason: AbortReason) {
         match command {
             Command::Replicate(requests) => {
@@ -192,12 +194,13 @@ impl Emitter {
         self.push(Effect::BootstrapEnded { token, result });
     }
 
-    /// Whether this warning may be logged, and how many like it were left out since the last one.
+    /// Applies the rate limit to a warning. Returns `None` if the warning must be suppressed. Otherwise returns how many similar warnings
+    /// were suppressed since the last one was logged.
     pub(super) fn may_warn(&mut self, cx: &Context, what: &'static str, ip: Ipv4Addr) -> Option<u64> {
         self.warning_limit.allows(cx.now, (what, ip))
     }
 
-    /// Logs a warning that a sender could cause with every message. The rate is limited.
+    /// Logs a warning about a received message. The warnings are rate-limited, because a sender could cause one with every message.
     pub(super) fn warn_about(&mut self, cx: &Context, from: &Origin, member: MemberId, what: &'static str) {
         if let Some(left_out) = self.may_warn(cx, what, *from.address.ip()) {
             tracing::warn!(%member, from = %from.address, left_out, "{what}");

@@ -1,13 +1,13 @@
-//! Forwarding lets any member take requests. The member sends them to the primary in numbered batches, and answers each
-//! request when it executes that request itself.
+//! Forwarding lets any member accept requests. The member sends them to the primary in numbered batches, and answers each request when it
+//! executes that request locally.
 //!
-//! The primary [takes](super::proposer) each batch once, and tells the sender in which decree it has placed the batch.
-//! If the term ends before that decree passes, the sender waits until no proposal of the term can be chosen any more. A
-//! request whose bytes have not passed by then was not executed, and goes to the next primary. If its bytes have
-//! passed, the outcome is unknown, because another caller may have submitted the same bytes.
+//! The primary [accepts](super::proposer) each batch only once, and tells the sender which decree holds the batch. If the term ends before
+//! that decree is committed, the sender waits until no proposal of that term can be committed any more. It then decides each request's
+//! outcome. If no request with the same bytes was committed, the request was not executed, and goes to the next primary. Otherwise the
+//! outcome is unknown, because another caller may have submitted the same bytes.
 //!
-//! A primary that gives up its leadership tells each sender which batches it has not proposed. Those batches go to the
-//! next primary without any doubt about their outcome.
+//! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches can safely go to the next
+//! primary.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,8 +33,8 @@ const SWEEP: Duration = Duration::from_millis(5);
 pub struct Write {
     /// The request. It has at least one byte, and is within the message limit.
     pub payload: Bytes,
-    /// Identifies the request. The engine returns the token when this replica executes the request. If that does not happen, the token is
-    /// returned in [`Output::returned`](super::Output::returned).
+    /// Identifies the request. If this replica executes the request, the engine hands the token back with that execution. Otherwise it
+    /// returns the token in [`Output::returned`](super::Output::returned).
     pub token: RequestToken,
     /// When the caller stops waiting for an answer.
     pub until: Instant,
@@ -45,7 +45,7 @@ pub struct Write {
 pub enum Fate {
     /// The request timed out before a primary accepted it. It will never be executed.
     NotTaken,
-    /// The primary had no room for the request. It is never executed.
+    /// The primary had no room for the request, so the request will never be executed.
     Busy,
     /// The request may have been executed, or may still be executed.
     Unknown,
@@ -53,12 +53,12 @@ pub enum Fate {
 
 #[derive(Debug)]
 struct Batch {
-    /// The requests of the batch. An entry is `None` once its caller has given up.
+    /// The requests of the batch. An entry is `None` once its caller has stopped waiting.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
     /// The checksum of each payload. The checksums are computed lazily, when another caller's request is first committed.
     checksums: Vec<u64>,
-    /// The last decree that had passed at this replica when the batch was first sent.
+    /// The last decree that this replica knew to be committed when it first sent the batch.
     after: Decree,
     /// Whether the primary is known to have received the batch.
     has_arrived: bool,
@@ -72,16 +72,16 @@ struct Batch {
 pub(super) struct Forwarder {
     /// The requests that wait to be sent to a primary.
     waiting: VecDeque<Write>,
-    /// The batches of `term`, by number.
+    /// The batches of requests that were forwarded to the primary of `term`, keyed by batch number.
     sent: BTreeMap<u64, Batch>,
     term: Term,
     last: u64,
-    /// The term whose primary has said that it takes no more batches.
+    /// The term whose primary has reported that it accepts no more forwarded requests.
     ended: Option<Term>,
     resend_at: Instant,
     /// Detects whether a forwarded request may have been committed. The key is the request's checksum. The value holds the number of sent
-    /// requests with that checksum, and the last committed decree with a matching request of unknown origin. A collision is safe, because
-    /// it only makes an outcome unknown.
+    /// requests with that checksum, and the last committed decree with a matching request of unknown origin. A checksum collision is safe:
+    /// at worst, a request's outcome is reported as unknown.
     occurrences: BTreeMap<u64, (usize, Decree)>,
     /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a different ballot than it was
     /// proposed with.
@@ -128,7 +128,7 @@ impl Forwarder {
         self.returned.extend(writes.map(|write| (write, fate)));
     }
 
-    /// Returns the requests that have expired at `now` to their callers.
+    /// Fails the requests whose deadline has passed at `now`, and queues them to be handed back to their callers.
     fn expire(&mut self, now: Instant) {
         let is_late = |write: &Write| write.until <= now;
         let (late, waiting): (VecDeque<_>, _) = mem::take(&mut self.waiting).into_iter().partition(is_late);
@@ -141,8 +141,8 @@ impl Forwarder {
         self.expires_at = left.map(|write| write.until.max(now + SWEEP)).min();
     }
 
-    /// Forgets the batches whose callers have all given up. A batch that has not reached the primary stays, because the
-    /// primary takes batches only in order.
+    /// Forgets the batches of forwarded requests whose callers have all stopped waiting. A batch that has not reached the primary is kept,
+    /// because the primary accepts batches only in order.
     fn forget_abandoned(&mut self) {
         let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
         let over: Vec<u64> =
@@ -152,12 +152,13 @@ impl Forwarder {
         }
     }
 
-    /// Fails a batch with `Fate::Unknown` if its `ForwardPlaced` message was lost and one of its requests equals a committed request.
+    /// Fails each forwarded batch with `Fate::Unknown` if this replica cannot tell whether it was committed. That is the case if one of its
+    /// requests equals a committed request, but the `ForwardPlaced` message with the batch's position in the log was lost.
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
-        // Give up only if messages may have been lost. The primary confirms a long batch as soon as it is queued, so `ForwardPlaced` may
-        // still follow the confirmation.
+        // Fail a batch only if messages may have been lost. The primary confirms receipt of a long batch as soon as the batch is queued.
+        // The `ForwardPlaced` message, which gives the batch's position in the log, may still arrive after that confirmation.
         let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
         let is_lost = |batch: &Batch| {
             batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
@@ -183,7 +184,7 @@ impl Forwarder {
         earlier.for_each(|(_, batch)| batch.has_arrived = true);
     }
 
-    /// The connection to the primary has ended, so the unconfirmed batches have to be sent again at once.
+    /// Schedules an immediate resend of the unconfirmed batches. Called when the connection to the primary has closed.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.resend_at = cx.now;
     }
@@ -196,14 +197,15 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Raises `learned` above every decree in `records`. This must happen before the engine accepts the records, because accepting them can
-    /// commit them.
+    /// Raises `learned` above every decree in the fetched log records. Call this before the engine accepts `records`, because accepting a
+    /// record can commit it.
     pub(super) fn before_learning(&mut self, records: &[Record]) {
         let newest = records.iter().map(|record| record.position().decree.next()).max();
         self.learned = self.learned.max(newest.unwrap_or_default());
     }
 
-    /// Caps `learned` at the decree of the newest accepted vote.
+    /// After catching up, limits `learned` (the highest decree that may have been fetched from another member) to the decree of the newest
+    /// accepted vote.
     pub(super) fn after_learning(&mut self, cx: &Context) {
         self.learned = self.learned.min(cx.accepted.decree());
     }
@@ -246,7 +248,7 @@ impl Forwarder {
         subscription: &Subscription,
     ) {
         self.has_news = false;
-        // Lower `learned` if a new primary has replaced fetched votes.
+        // A new primary may have replaced fetched votes and shortened the log, so lower `learned` (the highest fetched decree) to match.
         self.after_learning(cx);
         if cx.stopped {
             return self.shut_down();
@@ -285,7 +287,7 @@ impl Forwarder {
         self.term == cx.term() && self.ended != Some(self.term) && can_forward(cx, proposer, subscription)
     }
 
-    /// Queues the requests of the batches with a number above `last` again, for the next primary.
+    /// Requeues the requests of all batches numbered above `last`, so that they go to the next primary.
     fn take_back(&mut self, last: u64) {
         while let Some(number) = self.sent.keys().next_back().copied().filter(|number| *number > last) {
             RareBranch::ForwardTakenBack.reached();
@@ -294,8 +296,8 @@ impl Forwarder {
         }
     }
 
-    /// Returns true once the batches of the previous term can no longer be committed. This always holds in a later configuration, because a
-    /// configuration commits nothing after its membership change.
+    /// Returns true once the requests that were forwarded in the previous term can no longer be committed. This always holds in a later
+    /// configuration, because a configuration commits nothing after its membership change.
     fn is_term_settled(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         self.sent.is_empty()
             || cx.configuration.number > self.term.configuration
@@ -405,8 +407,8 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
-    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. Other callers submitted `requests`,
-    /// which are committed in `decree`.
+    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. The `requests` are those that other
+    /// callers submitted and that were committed in `decree`.
     fn note_occurrences<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
         let mut requests = requests.peekable();
         if self.sent.is_empty() || requests.peek().is_none() {
@@ -423,7 +425,7 @@ impl Forwarder {
         }
     }
 
-    /// Finds this replica's forwarded requests in a vote that passes, and puts their tokens into `tokens`.
+    /// Finds this replica's forwarded requests in a newly committed vote, and puts their tokens into `tokens`.
     pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
         let decree = vote.decree();
         if self.sent.is_empty() {
@@ -460,8 +462,8 @@ impl Forwarder {
     }
 }
 
-/// The fence of the present term: the last decree at which an earlier primary's proposal can be chosen. The fence is known as soon as the
-/// primary of that term takes forwarded requests.
+/// Returns the fence of the current term, which is the last decree at which an earlier primary's proposal can still be committed. The fence
+/// is known as soon as the current primary accepts forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
     proposer.fence(cx).or_else(|| {
         subscription

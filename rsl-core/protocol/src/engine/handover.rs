@@ -17,16 +17,16 @@ use super::proposer::Proposer;
 use crate::types::{Instant, MemberId, MemberSet, Node, Position};
 use crate::wire::{Named, checksum};
 
-/// The longest time for which requests wait for a successor.
+/// The maximum time for which a handover holds back requests while it waits for the successor.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const LONGEST_PAUSE: u32 = 8;
-/// How long a preferred member follows the same primary before it requests leadership.
+/// How long a member that is preferred as primary follows the same primary before it asks for leadership.
 const STEADY: Duration = Duration::from_secs(10);
-/// The delay before a preferred member repeats a leadership request that had no effect.
+/// The delay before a member that is preferred as primary asks for leadership again, if its last request had no effect.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
-/// The maximum backoff between leadership requests when primaries are spread over machines (see `spread_primary`). The backoff doubles
-/// after each request, because a handover may delay clients.
+/// The maximum backoff between the requests for leadership that a member sends when `spread_primary` picks it as primary. The backoff
+/// doubles after each request, because a handover may delay clients.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 #[derive(Debug, Default)]
@@ -37,21 +37,23 @@ pub(super) struct Handover {
     successor: Option<Successor>,
     /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are committed.
     outbids: bool,
-    /// The earliest time at which this primary may raise its ballot again in response to a refusal. This is rate-limited because a refusal
-    /// may be wrong.
+    /// The earliest time at which this primary may raise its ballot again because a member has refused its vote. Raising the ballot is
+    /// rate-limited, because a refusal may be wrong.
     outbids_after: Instant,
-    /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while refusals continue.
+    /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while members keep refusing the
+    /// primary's votes.
     pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
-    /// When this replica next asks for leadership, if it is a preferred member.
+    /// When this replica next asks for leadership, if it is preferred as primary.
     asks_at: Option<Instant>,
-    /// The time of this replica's last leadership request, and the current backoff. Used only if `spread_primary` picks this replica.
+    /// When this replica last asked to become primary, and how long it waits before asking again. Used only if `spread_primary` picks this
+    /// replica as the member that should lead.
     asked: Option<(Instant, Duration)>,
     /// When this replica was told to take over on an operator's order. It stays set during that election and the
     /// resulting term.
     named_at: Option<Instant>,
-    /// A term, and the successor that its primary named when stepping down.
+    /// The term of a primary that stepped down, and the member that it named as its successor.
     heir: Option<(Term, MemberId)>,
 }
 
@@ -62,7 +64,8 @@ pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
     let hash = |node: &&Node| {
         let entry =
             [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
-        // Mix the checksum, because it is linear. Otherwise sets with similar addresses would all pick the same member.
+        // Scramble the checksum with the PRNG, because the checksum is a linear function. Otherwise sets with similar addresses would all
+        // pick the same member.
         (Prng::new(checksum(&entry)).next_u64(), node.id)
     };
     members.voters().max_by_key(hash).map(|node| node.id)
@@ -130,21 +133,22 @@ impl Handover {
         Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
     }
 
-    /// Records that the primary has told this replica to take over. The handover is attributed to an operator, unless `spread_primary`
-    /// picks this replica anyway.
+    /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing is recorded if the automatic
+    /// choice of a primary (`spread_primary`) is this replica anyway.
     pub(super) fn on_named(&mut self, cx: &Context) {
         self.named_at = Some(cx.now).filter(|_| !is_spread_primary(cx));
     }
 
-    /// Returns true if this primary grants a preferred member's request for leadership. A primary refuses if it is preferred too, so that
-    /// leadership does not bounce between the two. It also refuses if an operator chose it, so that automatic spreading does not undo that
-    /// choice.
+    /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary. This primary refuses if it is
+    /// preferred too, so that leadership does not bounce between the two. It also refuses if an operator chose it, so that the automatic
+    /// spreading of primaries over machines does not undo that choice.
     pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
         let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
         !cx.settings.prefers_to_lead && !stays
     }
 
-    /// Asks for leadership if this secondary is preferred, has followed for long enough, and could serve at once.
+    /// Requests leadership if this secondary is the preferred primary, has followed the current primary for long enough, and could serve at
+    /// once.
     fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
         let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
         if cx.now < asks_at || cx.is_refuted || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
@@ -162,7 +166,7 @@ impl Handover {
         }
     }
 
-    /// Returns true if this primary begins to transfer its leadership to `member`.
+    /// Starts a handover to `member` if possible. Returns true if the handover has started.
     pub(super) fn begin(&mut self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
         let begins =
             proposer.leads(cx) && !self.holds_requests() && cx.is_voter(member) && cx.follows(member);
@@ -192,13 +196,13 @@ impl Handover {
         self.outbids_after = cx.now + self.pause;
     }
 
-    /// Whether the primary may now send its Prepare with the higher ballot.
+    /// Whether the primary may now send a Prepare to raise its ballot above the ballot that a member has promised.
     pub(super) fn may_outbid(&self, proposer: &Proposer) -> bool {
         self.outbids && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
-    /// Takes the next step: a preferred secondary asks for leadership, and a primary tells its successor to take over
-    /// or abandons the handover.
+    /// Advances the handover. A secondary that is preferred as primary asks for leadership. A primary either tells its successor to take
+    /// over, or abandons the handover.
     pub(super) fn advance(
         &mut self,
         cx: &Context,
@@ -220,7 +224,7 @@ impl Handover {
         let newest = cx.accepted.position();
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
         if cx.now >= successor.until {
-            // The `TakeOver` message may still be on its way. The next vote makes that message void.
+            // The `TakeOver` message may still be in transit, so invalidate it by proposing another vote.
             self.successor = None;
             self.needs_vote = true;
             tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");

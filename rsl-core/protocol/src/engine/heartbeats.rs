@@ -1,8 +1,7 @@
-//! What a primary does for its [subscribers](super::subscription): it sends heartbeats, tells them which votes are
-//! chosen, and gives them turns to save checkpoints.
+//! What a primary does for its [subscribers](super::subscription): it sends heartbeats, tells them which votes are chosen, and lets them
+//! save checkpoints one at a time.
 //!
-//! An idle set writes nothing to its logs while all members report that they have the newest vote and need no further
-//! vote.
+//! An idle set writes nothing to its logs while all members report that they have the newest vote and need no further vote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,23 +13,23 @@ use super::proposer::Proposer;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Heartbeat, HeartbeatResponse, Named};
 
-/// Under load, the next vote tells the subscribers what is chosen. The primary sends a `Chosen` message only if no vote
-/// follows within this time.
+/// How long the primary waits for a next vote before it announces a commit in a separate `Chosen` message. Under load, the next vote
+/// carries that information.
 const CHOSEN_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 struct Subscriber {
     heard_at: Instant,
-    /// The decree of the subscriber's newest vote, or 0 if the subscriber needs the primary to propose another vote.
+    /// The decree of this member's newest vote, or 0 if the member needs the primary to propose another vote.
     durable_decree: Decree,
-    /// The last decree that a `Chosen` message has named to this subscriber.
+    /// The last decree announced to this subscriber in a `Chosen` message.
     told: Decree,
-    /// The decree of the newest vote that contains requests from this subscriber.
+    /// The decree of the newest vote that contains requests that this member forwarded.
     awaits: Decree,
     lease_until: Instant,
 }
 
-/// What a primary knows about its subscribers in one term.
+/// The primary's state for the members that subscribe to its heartbeats, during one term.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     subscribers: BTreeMap<MemberId, Subscriber>,
@@ -38,7 +37,7 @@ pub(super) struct Heartbeats {
     last: Instant,
     /// When the next heartbeat is due.
     next_at: Instant,
-    /// The highest committed decree that was announced to all subscribers, in a vote or a `Chosen` message.
+    /// The highest decree whose commit was announced, in a vote or a `Chosen` message, to all members that subscribe to heartbeats.
     told: Decree,
     /// When to announce the decrees that were committed after `told`.
     tells_at: Option<Instant>,
@@ -49,7 +48,7 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Records that a proposed vote has told the subscribers that the decrees up to `passed` are chosen.
+    /// Records that the decrees up to `passed` were announced as chosen in a newly proposed vote.
     pub(super) const fn proposed(&mut self, passed: Decree) {
         (self.told, self.tells_at) = (passed, None);
     }
@@ -88,7 +87,7 @@ impl Heartbeats {
         }
     }
 
-    /// Takes the answer to a heartbeat. Returns false if the member is not a subscriber.
+    /// Handles a member's reply to a heartbeat. Returns false if the member is not a subscriber.
     pub(super) fn on_response(
         &mut self,
         cx: &Context,
@@ -111,14 +110,14 @@ impl Heartbeats {
         true
     }
 
-    /// The vote for `decree` contains requests that this member has forwarded.
+    /// Records that the vote for `decree` contains requests forwarded by `member`.
     pub(super) fn note_awaited(&mut self, member: MemberId, decree: Decree) {
         if let Some(known) = self.subscribers.get_mut(&member) {
             known.awaits = decree;
         }
     }
 
-    /// When the lease of each voting subscriber ends.
+    /// Returns the expiry time of the lease that each voting member has granted in its heartbeat replies.
     pub(super) fn lease_ends(&self, cx: &Context) -> impl Iterator<Item = Instant> {
         self.subscribers
             .iter()
@@ -130,7 +129,7 @@ impl Heartbeats {
         self.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
     }
 
-    /// Makes the next heartbeat due at once, because the primary has news for the subscribers.
+    /// Makes the next heartbeat due at once, because the primary has new information for the members that receive heartbeats.
     pub(super) const fn hasten(&mut self, cx: &Context) {
         self.next_at = cx.now;
     }
@@ -178,8 +177,8 @@ impl Heartbeats {
         }
     }
 
-    /// Tells the subscribers which decrees are chosen. A subscriber that waits for its forwarded requests is told at
-    /// once, and the others after `CHOSEN_DELAY`.
+    /// Announces the chosen decrees to the members that subscribe to heartbeats. A member that waits for its forwarded requests is told at
+    /// once, and the others are told after `CHOSEN_DELAY`.
     pub(super) fn tell_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let Heartbeats { subscribers, told, tells_at, .. } = self;
         let passed = cx.passed;

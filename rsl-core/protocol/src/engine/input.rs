@@ -14,7 +14,7 @@ use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
 
-/// The number of a connection. The driver never uses a number twice while the replica runs.
+/// Identifies a connection. The driver never reuses an id while the replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -41,7 +41,7 @@ pub struct Origin {
     pub address: SocketAddrV4,
 }
 
-/// Everything that enters the engine.
+/// An input to the engine.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
@@ -68,7 +68,7 @@ pub enum Event {
     Executed {
         /// The last executed decree.
         decree: Decree,
-        /// A request in that decree asked for a checkpoint [PROTO-139].
+        /// Whether a request in the last executed decree asked for a checkpoint [PROTO-139].
         save_state: bool,
     },
     /// A save that `Apply::Save` requested has ended.
@@ -80,25 +80,26 @@ pub enum Event {
         /// Whether the checkpoint is durable. If not, the engine discards `members`.
         written: bool,
     },
-    /// The application answered a question.
+    /// The application has answered a question from the engine.
     Answered {
-        /// The question. The engine drops answers to questions that no longer matter.
+        /// The id of the question. The engine drops answers to questions that no longer matter.
         question: QuestionId,
         /// The answer.
         answer: Answer,
     },
-    /// Records of a FetchVotes transfer, decoded, in the order of the stream, with correct checksums.
+    /// Delivers log records that were fetched with `FetchVotes`. They are decoded, have correct checksums, and are in the order in which
+    /// they arrived.
     Fetched {
-        /// The transfer. The engine drops records of transfers that it has cancelled.
+        /// The id of the fetch. The engine drops log records that belong to a cancelled fetch.
         fetch: FetchId,
-        /// The records.
+        /// The fetched log records.
         records: Vec<Record>,
     },
-    /// A transfer has ended.
+    /// A fetch from another member has ended.
     FetchEnded {
-        /// The transfer.
+        /// The id of the fetch that has ended.
         fetch: FetchId,
-        /// The result.
+        /// The result of the fetch.
         outcome: FetchOutcome,
     },
     /// Reports the current state of the connections to the peers. The driver must include this event whenever it calls the engine for an
@@ -107,15 +108,15 @@ pub enum Event {
     /// Starts a consistent read, which needs a majority. The token is returned in [`Output::reads`](super::Output::reads) once the read
     /// index is committed.
     Read(ReadToken),
-    /// The shortest time between two read index queries. It exists because legacy members log each query.
+    /// Sets the minimum time between two read index queries. The limit exists because legacy members log each query.
     ReadInterval(Duration),
-    /// The other members save a checkpoint after this decree, and this primary copies it.
+    /// Tells this primary to copy the checkpoint that the other members save after this decree.
     CopyCheckpoint(Decree),
-    /// The source of this transfer has timed out. A separate event then ends the transfer.
+    /// The member that serves this fetch has timed out. A separate event then ends the fetch.
     SourceSilent(FetchId),
-    /// The learn port serves the votes from this decree on, also from log files that the engine has dropped.
+    /// Reports the oldest decree that the learn port can serve. It may lie in a log file that the engine no longer tracks.
     ServesFrom(Decree),
-    /// Files are damaged. The engine starts a new log file and takes a checkpoint to replace them.
+    /// Some files are damaged. To replace them, the engine starts a new log file and takes a checkpoint.
     FilesDamaged,
     /// Sets whether this replica turns on pipelining (several votes in flight) when it is primary. Allow it only if all members support
     /// version 7, because older members can no longer participate afterwards. This event cannot turn pipelining off again.
@@ -124,13 +125,13 @@ pub enum Event {
     Vouched,
     /// A member of a proposed configuration has answered [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
     Newcomer(Box<StatusResponse>),
-    /// A long message to or from this member has advanced, and is not complete.
+    /// Another part of a long message was sent to or received from this member. The message is not complete yet.
     Traffic(MemberId),
-    /// The named member should become primary. The event has an effect at the primary and at that member.
+    /// Hands leadership over to this member. Only the primary and that member act on the event.
     HandOver(MemberId),
     /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
-    /// Space is short, so no log files are kept for other members.
+    /// Disk space is low, so the engine stops keeping log files for other members.
     DiskFull,
     /// Forwards these requests to the current primary.
     Forward(Vec<Write>),
@@ -141,35 +142,36 @@ pub enum Event {
     /// Sets the maximum size of a vote to the lowest known limit among the members. The value is at most
     /// [`Parameters::max_vote_len`](super::Parameters).
     VoteLimit(u64),
-    /// The oldest save continues in the background, while the application executes further decrees.
+    /// The oldest running checkpoint save continues in the background, while the application executes further decrees.
     SavesAside,
-    /// The application has the state that it lacked.
+    /// The application had no state, and has now received it.
     StateArrived,
     /// Turns fast fail-over off, because the application now relies on its election delay.
     FastFailoverOff,
-    /// The longest pause between two votes from now on.
+    /// Sets the maximum time between two votes.
     HeartbeatInterval(Duration),
     /// Sets whether a primary holds back requests and membership changes. It must do so until a majority knows the set's identity.
     AwaitsIdentity(bool),
     /// This replica has lost data: another member has seen it with a newer data directory or a longer log. The value is a decree that this
     /// replica once held [V7-46].
     Outdated(Decree),
-    /// What the members have reported about the founding of the set, for a replica whose data directory may be incomplete. The event takes
-    /// effect before the messages of the same call of the engine.
+    /// Tells a replica whose data directory may be incomplete what the other members have reported about the founding of the set. The
+    /// engine handles this event before any messages that it receives in the same call.
     Founding(Founding),
     /// This replica has diverged: the requests that it executed differ from those of a majority. It never participates again [V7-47].
     Differs,
-    /// The data directory holds none of its set's history, and now joins another set [V7-55].
+    /// This replica now joins another set. Its data directory holds none of the previous set's history [V7-55].
     OtherSet,
-    /// Lets this replica vote although its application has no state, while it waits for a command to be skipped. It may also become primary
-    /// if the driver allows that [V7-52].
+    /// Lets this replica vote although its application has no state. This applies while the replica waits for a repair: the skip of a
+    /// command, or the copy of another member's state. The replica may also become primary if the driver allows that [V7-52].
     CountsWithoutState,
-    /// Whether the application's state contradicts the log. The log is right, so this replica still votes, but it does not lead [V7-58].
+    /// Sets whether the application's state contradicts the log. If so, this replica does not become primary. It still votes, because its
+    /// log is correct [V7-58].
     Refuted(bool),
-    /// Overrides the checkpoint and log range that this replica offers to other members, because an older build may be unable to load the
-    /// newest checkpoint [V7-63].
+    /// Overrides the checkpoint and log range that this replica offers to other members, because a member that runs an older build may be
+    /// unable to load the newest checkpoint [V7-63].
     Offers(Option<LogRange>),
-    /// Sets whether a primary saves checkpoints instead of copying them. That is needed if it cannot use the other members'
+    /// Sets whether a primary saves its own checkpoints instead of copying them from other members. It must do so if it cannot use their
     /// checkpoints [V7-63].
     SavesItself(bool),
     /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary. If so, the primary does not
@@ -184,18 +186,18 @@ pub enum Event {
 pub enum Command {
     /// Requests in the order in which they were queued. The engine aborts them if it is not primary.
     Replicate(Vec<Request>),
-    /// Proposes another member set [PROTO-101]. The driver has checked it. The engine aborts the change if it
-    /// is not primary.
+    /// Proposes a new member list, which the driver has already validated [PROTO-101]. The change is aborted if this replica is not
+    /// primary.
     ChangeConfiguration {
         /// The new members.
         members: Arc<MemberSet>,
         /// The token of the configuration change.
         token: ChangeToken,
     },
-    /// Adopts a first member set and waits for its first primary [PROTO-159]. It ends with
+    /// Adopts the first member list of a new set, and waits until a primary is elected [PROTO-159]. The result is reported in
     /// `Effect::BootstrapEnded`.
     Bootstrap {
-        /// The members.
+        /// The first members of the set.
         members: Arc<MemberSet>,
         /// How long to wait.
         timeout: Duration,
@@ -210,18 +212,18 @@ pub enum Command {
     SetVotePayload(u64),
     /// Whether checkpoints may be saved [XFER-39].
     AllowSaveState(bool),
-    /// Whether this replica answers votes and Prepares positively. With `use_global_accept_flag`, this flag decides, and the application is
-    /// not asked [PROTO-85].
+    /// Sets whether this replica acknowledges votes and Prepares. If `use_global_accept_flag` is set, the engine uses this value instead of
+    /// asking the application [PROTO-85].
     SetAcceptMessages(bool),
     /// The application has copied a checkpoint, which is durable under its final name [XFER-27].
     InstallCheckpoint(CheckpointInfo),
-    /// Sets another election delay, which is randomized again [PROTO-123].
+    /// Changes the election delay. The new value is randomized too [PROTO-123].
     ChangeElectionDelay(Duration),
-    /// Ends the replica. The engine aborts all requests and does nothing afterwards [PROTO-168].
+    /// Stops the replica. The engine aborts all requests and does nothing afterwards [PROTO-168].
     Stop(StopReason),
 }
 
-/// A client request. Its token ends in exactly one execution or abort.
+/// A client request. Its token is returned exactly once, when the request is executed or aborted.
 #[derive(Debug)]
 pub struct Request {
     /// The bytes of the request: at least one, and within the message limit. The driver has checked both.
@@ -230,11 +232,11 @@ pub struct Request {
     pub token: RequestToken,
     /// The request gets a decree of its own [PROTO-99].
     pub exclusive: bool,
-    /// The request also gets a decree of its own, and this primary takes no request after it [PROTO-99].
+    /// The request gets a decree of its own, as with `exclusive`, and this primary accepts no further requests [PROTO-99].
     pub last_decree: bool,
 }
 
-/// The result of a save.
+/// The result of saving a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaveOutcome {
     /// The checkpoint is durable under its final name.
@@ -244,7 +246,7 @@ pub enum SaveOutcome {
         /// File size in bytes.
         size: u64,
     },
-    /// The application has declined to save [XFER-38].
+    /// The application has declined to save a checkpoint [XFER-38].
     Refused,
     /// Writing or verifying the file failed. All log files are kept [HARD-361] [HARD-362].
     Failed,
@@ -259,12 +261,12 @@ pub enum Answer {
     Accept(bool),
 }
 
-/// The result of a transfer.
+/// The result of fetching log records or a checkpoint from another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchOutcome {
-    /// The stream ended or broke. The records that arrived before remain valid.
+    /// A transfer of log records has ended, normally or with an error. The records received so far remain valid.
     VotesEnded {
-        /// The source was reached and had no record. `false` if it could not be reached or the stream broke.
+        /// True if the source was reached but had no log records to send. False if it was unreachable or the stream broke.
         empty: bool,
     },
     /// The checkpoint is durable under its final name.
@@ -278,13 +280,13 @@ pub enum FetchOutcome {
     CheckpointFailed,
 }
 
-/// The link to one peer.
+/// The address of one peer, and the state of the connection to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerLink {
     /// The current address: the configured one, or the one that the host name resolves to. 0.0.0.0 if
     /// unresolved.
     pub ip: std::net::Ipv4Addr,
-    /// The port where the peer serves its log, from the same source as `ip` [API-94].
+    /// The peer's learn port. It is configured or resolved in the same way as `ip` [API-94].
     pub learn_port: u16,
     /// The peer.
     pub member: MemberId,

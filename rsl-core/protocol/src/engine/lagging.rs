@@ -1,8 +1,7 @@
-//! Lagging members. This replica keeps serving the log files that they still need, even after newer checkpoints.
+//! Retains the log files that lagging members still need, even after newer checkpoints.
 //!
-//! Otherwise a member that needs longer to copy a checkpoint than the set needs to save the next one would find the
-//! following log deleted, and would copy checkpoints for ever. Every member keeps the files, because the lagging member
-//! may learn from any member.
+//! While a member copies one checkpoint, the set may already save the next. If the log between the two were deleted, the member would have
+//! to copy again, possibly for ever. Every member retains the files, because the lagging member may fetch from any of them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,7 +19,7 @@ use crate::wire::{Header, InquiryResponse, Named};
 pub(super) struct LaggingMembers {
     /// The first decree that each lagging member may ask this replica for.
     needs: BTreeMap<MemberId, Decree>,
-    /// When to ask the lagging members for their positions.
+    /// When to ask the lagging members how far their logs reach.
     ask_at: Instant,
     /// The disk is full, so the next call of the engine stops keeping log files for lagging members.
     lacks_space: bool,
@@ -46,7 +45,8 @@ impl LaggingMembers {
         }
     }
 
-    /// Retains the log from `decree` on for `member`. If `decree` is no longer served, retains the log from the oldest decree that is.
+    /// Retains the log from `decree` on, so that `member` can catch up. If this replica no longer serves `decree`, retains all of the log
+    /// that it still serves.
     pub(super) fn keep_logs_for(
         &mut self,
         cx: &Context,
@@ -79,8 +79,8 @@ impl LaggingMembers {
         self.lacks_space = true;
     }
 
-    /// Forgets the members that have left. On a full disk, also forgets all members that need old log files, and
-    /// returns true.
+    /// Stops keeping old log files for members that have left the set. If the disk is full, stops keeping them for any member, and returns
+    /// true.
     pub(super) fn prune(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) -> bool {
         let is_full = mem::take(&mut self.lacks_space);
         if self.needs.is_empty() || cx.stopped {
@@ -112,8 +112,8 @@ impl LaggingMembers {
         out: &mut Emitter,
         checkpoints: &Checkpointing,
     ) -> Decree {
-        // Scale the limit with the checkpoint's size. That is enough for any member that copies faster than the set writes, because the log
-        // then grows by less than one checkpoint during the copy.
+        // The limit on the log bytes kept for lagging members grows with the checkpoint's size. That is enough for any member that copies
+        // the checkpoint faster than the set writes, because the log then grows by less than the checkpoint's size during the copy.
         self.give_up(
             cx,
             out,
@@ -128,7 +128,7 @@ impl LaggingMembers {
         needed
     }
 
-    /// Forgets the lagging members that need more than `limit` bytes of old log files.
+    /// Stops keeping old log files for any lagging member that needs more than `limit` bytes of them.
     fn give_up(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing, limit: u64) {
         let (log, own) = (&cx.log, needed_by_restart(cx, checkpoints));
         let lost = self.needs.extract_if(.., |_, needs| log.len_between(*needs, own) > limit);

@@ -29,21 +29,21 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
-/// The shortest pause before the next status round, while this replica waits for votes to reach the disks of other
-/// members.
+/// The shortest pause before the next round of status queries, while this replica waits for votes to reach the disks of other members.
 const SHORTEST_ROUND: Duration = Duration::from_millis(2);
 
 /// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see `yields`). The limit applies
-/// even if no other member fetches its entries.
+/// even if the failed primary still has log entries that no other member has fetched.
 const MOST_PAUSES: u32 = 16;
 
-/// A pending call of AttemptPromotion. It stays valid for one election delay, or until a Prepare is sent [HARD-332]. The legacy library
-/// instead drops the call if another member is one decree ahead, which is common under load [PROTO-122].
+/// A pending call of `AttemptPromotion`, which asks this replica to become primary. The call stays valid for one election delay, or until a
+/// Prepare is sent [HARD-332]. The legacy library instead drops the call if another member is one decree ahead, which is common under
+/// load [PROTO-122].
 #[derive(Debug)]
 struct Promotion {
-    /// When to start another status round.
+    /// When to ask the other members for their status again.
     again_at: Instant,
-    /// The call expires at this time.
+    /// When this request to become primary expires.
     until: Instant,
     /// Set if the primary requested this takeover. The request expires when the primary proposes another vote.
     is_asked: bool,
@@ -57,22 +57,23 @@ pub(super) struct Leadership {
     traffic: Traffic,
     /// Call an election at once, without waiting for the election timer.
     is_forced: bool,
-    /// See [`Engine::is_election_planned`](super::Engine::is_election_planned).
+    /// Whether this replica's last election followed a handover, a call by the application or a change of the members. See
+    /// [`Engine::is_election_planned`](super::Engine::is_election_planned).
     is_planned: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
-    /// When this replica has last failed as primary.
+    /// When this replica last failed as primary.
     failed_at: Option<Instant>,
     /// Set if this replica has rejected a candidate for having an older log. Cleared when this replica becomes a candidate.
     has_refused: bool,
-    /// When each voter last answered, since this replica failed as primary.
+    /// The time of each voter's latest answer. Only answers that arrived after this replica failed as primary are recorded.
     answered_at: BTreeMap<MemberId, Instant>,
-    /// When an Initializing replica starts its next status round. `None` while the replica waits for a transfer or for the application's
-    /// reply.
+    /// When an initializing replica next asks the other members for their status. `None` while the replica waits for a fetch to end or for
+    /// the application to reply.
     status_round_at: Option<Instant>,
-    /// The highest Prepare that has arrived during a status round, with its origin and its arrival time.
+    /// The Prepare with the highest ballot that arrived while this replica waited for status replies, with its origin and its arrival time.
     rival: Option<(Origin, Prepare, Instant)>,
-    /// The question CanBecomePrimary that the application has not answered. A change of role or configuration cancels the question.
+    /// The id of the unanswered `CanBecomePrimary` question to the application. A change of role or configuration cancels the question.
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
     candidate: Option<Candidate>,
@@ -98,12 +99,12 @@ impl Leadership {
         self.status_round_at
     }
 
-    /// The next election does not wait for the timer, and needs no pre-vote.
+    /// Makes the next election start without waiting for the election timer, and without a pre-vote.
     pub(super) const fn force_election(&mut self) {
         self.is_forced = true;
     }
 
-    /// Calls an election at once, and tries again for as long as `patience` [PROTO-122].
+    /// Requests an immediate election, with retries until the time `patience` has passed [PROTO-122].
     pub(super) fn attempt_promotion(&mut self, cx: &Context, patience: Duration) {
         if cx.is_member() && !cx.configuration.members.voters().any(|node| node.id == cx.settings.member) {
             return;
@@ -115,7 +116,7 @@ impl Leadership {
         }
     }
 
-    /// Handles the primary's request to take over. The request expires after `patience`.
+    /// Handles the primary's request that this replica become the next primary. The request expires after `patience`.
     pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             self.attempt_promotion(cx, patience);
@@ -151,13 +152,13 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// Records that this replica has rejected a candidate for having an older log. That candidate may be unable to win without this
-    /// replica, but with the legacy timers it keeps trying for a long time.
+    /// Records that this replica has rejected a candidate for having an older log. With the legacy timers, such a candidate keeps trying
+    /// for a long time, even if it cannot win without this replica.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }
 
-    /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
+    /// Queries the other members' status again if a call of `AttemptPromotion` has not made this replica a candidate yet.
     pub(super) fn renew_promotion(&mut self, cx: &Context) {
         if cx.role != Role::Secondary {
             return;
@@ -174,7 +175,8 @@ impl Leadership {
         self.is_forced || is_due(self.timer.deadline(), cx.now)
     }
 
-    /// When a secondary starts its next status round.
+    /// Returns when this secondary starts its next round of status queries: when its election timer fires, or when it retries a request to
+    /// become primary.
     pub(super) fn election_deadline(&self) -> Option<Instant> {
         let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
         self.timer.deadline().into_iter().chain(again).min()
@@ -193,7 +195,8 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
     }
 
-    /// Resets the candidacy, the pending `CanBecomePrimary` question and the status round, even if the new role equals the old one.
+    /// Handles a change of role. Resets the candidacy, the pending `CanBecomePrimary` question and the round of status queries, even if the
+    /// new role equals the old one.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
@@ -212,23 +215,23 @@ impl Leadership {
         }
     }
 
-    /// Sets the retry timer for a status round that has just started. If the round has no result by then, another round starts.
+    /// Sets the retry timer for a round of status queries that has just started. If the round has no result by then, another round starts.
     pub(super) fn start_round_timer(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
 
-    /// Stops the status rounds while a transfer runs. Also forgets the pending `CanBecomePrimary` question, whose answer would be out of
-    /// date after the transfer.
+    /// Stops the periodic status queries while a fetch runs. Also forgets the pending `CanBecomePrimary` question to the application,
+    /// because the answer would be out of date after the fetch.
     pub(super) const fn suspend_rounds(&mut self) {
         (self.question, self.status_round_at) = (None, None);
     }
 
-    /// Resumes the status rounds at their normal interval after a failed transfer.
+    /// After a failed fetch, resumes asking the other members for their status at the normal interval.
     pub(super) fn resume_rounds(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + cx.settings.initialize_retry_interval);
     }
 
-    /// Schedules the next status round after `pause`, unless a round is already due earlier.
+    /// Schedules the next round of status queries after `pause`, unless a round is already due earlier.
     pub(super) fn hasten_round(&mut self, cx: &Context, pause: Duration) {
         let at = cx.now + pause.max(SHORTEST_ROUND);
         self.status_round_at = Some(self.status_round_at.map_or(at, |due| due.min(at)));
@@ -245,12 +248,14 @@ impl Leadership {
         self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
     }
 
-    /// Whether a candidate has asked for a promise during the status round, and has not received one yet.
+    /// Whether another candidate's Prepare arrived while this replica waited for status replies, and this replica has not promised that
+    /// ballot yet.
     pub(super) fn has_rival(&self, cx: &Context) -> bool {
         self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
     }
 
-    /// Removes and returns the Prepare that was buffered during the status round. Returns `None` if that Prepare is stale [V7-57].
+    /// Removes and returns another candidate's Prepare, which was buffered while this replica waited for status replies. Returns `None` if
+    /// that Prepare is stale [V7-57].
     pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let (from, prepare, at) = self.rival.take()?;
         let is_open =
@@ -269,13 +274,13 @@ impl Leadership {
         self.question.is_some()
     }
 
-    /// Returns true, and clears the pending question to the application, if `question` is that question. A false result means that the
-    /// reply is stale.
+    /// If `question` is the id of the pending question to the application, clears that question and returns true. Otherwise returns false,
+    /// which means that the application's answer is stale.
     pub(super) fn take_question(&mut self, question: QuestionId) -> bool {
         self.question.take_if(|asked| *asked == question).is_some()
     }
 
-    /// The application declines to lead, which also ends a call of AttemptPromotion.
+    /// Handles the application's refusal to lead. This also cancels any pending `AttemptPromotion` call.
     pub(super) fn on_declined(&mut self, cx: &Context, subscription: &Subscription) {
         self.promotion = None;
         self.set_timer(cx, subscription, Reason::Declined);

@@ -23,7 +23,8 @@ use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 pub(super) use records::Learned;
 use silent::SilentSources;
 
-/// After this many empty transfers from a source, the replica assumes that the source lacks the needed log [HARD-372].
+/// After this many fetches from one member have returned nothing, the replica assumes that the member lacks the needed log
+/// entries [HARD-372].
 const MAX_EMPTY_ANSWERS: u32 = 2;
 
 /// The status answer of a member.
@@ -34,13 +35,13 @@ struct Answer {
     learn: SocketAddrV4,
     /// The newest vote that the member has accepted.
     newest: Newest,
-    /// How long ago the member received that vote, in milliseconds.
+    /// How long ago the member received its newest vote, in milliseconds.
     received_ago: i64,
     /// The log and the checkpoint that the member can serve.
     log: LogRange,
 }
 
-/// Where a transfer comes from.
+/// The member from which this replica fetches votes or a checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source {
     pub(super) member: MemberId,
@@ -55,65 +56,67 @@ impl Answer {
     }
 }
 
-/// The next action, as decided from the replies of a status round.
+/// The next action, as decided from the other members' status replies.
 pub(super) enum RoundOutcome {
     /// Too few members have answered, or a transfer is running.
     Undecided,
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can serve a newer log or checkpoint. `is_led` is true if a member nevertheless claims to be ahead, and votes for later
-    /// decrees are arriving.
+    /// No member can serve a newer log or checkpoint. `is_led` is true if the set nevertheless seems to have a primary: a member reports
+    /// a higher decree than this replica has, and votes for later decrees are arriving.
     UpToDate {
         is_led: bool,
     },
 }
 
-/// The next action when a log transfer ends before it has reached the cached votes.
+/// The next action when a log fetch ends without closing the gap between the log and the cached votes.
 pub(super) enum Sequel {
     NewRound,
     OtherSource,
 }
 
-/// A transfer of votes (LEARN, XFER-14).
+/// The state of a running transfer of votes from another member (LEARN in the specification, XFER-14).
 #[derive(Debug)]
 struct Learning {
     fetch: FetchId,
     source: MemberId,
-    /// The newest checkpoint of the source.
+    /// The decree of the newest checkpoint of the member that this replica fetches from.
     checkpoint: Decree,
-    /// The vote that the transfer's source holds for this replica's last passed decree.
+    /// The vote that the member being fetched from holds for this replica's last committed decree.
     base: Option<Vote>,
-    /// The decree of the last linked vote that the transfer has delivered.
+    /// The decree of the last fetched vote that has a `Link` to its predecessor.
     reached: Option<Decree>,
-    /// The decree of the oldest vote in the cache. The transfer may end when it reaches this decree.
+    /// The decree of the oldest cached vote. The fetch may end when it reaches this decree, because the cache continues from there.
     need: Option<Decree>,
-    /// The last vote or reconfiguration decision that the transfer has delivered.
+    /// The position of the last vote or reconfiguration decision that the transfer has delivered.
     last: Option<Position>,
-    /// The newest accepted vote at the start of the transfer.
+    /// The decree and ballot of the newest accepted vote when the fetch started.
     started_at: Position,
-    /// The decree of the last fetched vote without a link. Set only if the local log has the same value for that decree, under any ballot.
+    /// The decree of the last fetched vote that has no `Link` to its predecessor. Set only if the local log has the same value for that
+    /// decree, under any ballot.
     same_value: Option<Decree>,
-    /// Set to the proposer of the last fetched vote if the local log has a different value for the same decree and ballot. This need not be
-    /// an error: one of the two votes may be a synthetic vote from catching up, and a higher ballot then replaces both [XFER-16].
+    /// The proposer of the last fetched vote, if the local log has a different value for the same decree and ballot. Such a conflict need
+    /// not be an error. One of the two votes may have been constructed by a replica that was catching up, and a vote with a higher ballot
+    /// then replaces both [XFER-16].
     conflict: Option<MemberId>,
-    /// Buffers the fetched linked votes that are not in the local log. They are accepted once the last buffered vote is newer than the
-    /// newest local vote [V7-18].
+    /// Buffers fetched votes that have a `Link` to their predecessor and are not in the local log. They are accepted once the last buffered
+    /// vote is newer than the newest local vote [V7-18].
     pending: VecDeque<Vote>,
     /// The total length of the votes in `pending`, in bytes.
     pending_len: u64,
 }
 
-/// The status answers of a round, and the transfer that follows from them.
+/// The state of catching up: the members' replies to this round of status queries, and the transfer chosen from those replies.
 #[derive(Debug, Default)]
 pub(super) struct Learner {
-    /// The latest answer of each member in this round.
+    /// The latest reply of each member in the current round of status queries.
     answers: BTreeMap<MemberId, Answer>,
-    /// The sources without a usable log in this round [HARD-378].
+    /// The members that could not supply a usable log in the current round of status queries [HARD-378].
     failed_logs: BTreeSet<MemberId>,
-    /// The sources whose checkpoint could not be copied in this round [HARD-378].
+    /// The members whose checkpoint could not be copied in the current round of status queries [HARD-378].
     failed_copies: BTreeSet<MemberId>,
-    /// The number of empty transfers from each source. Cleared when a transfer makes progress.
+    /// For each member, the number of fetches from it that returned nothing. Cleared when a fetch makes progress.
     empty: BTreeMap<MemberId, u32>,
     /// The running transfer of votes, if any.
     learning: Option<Learning>,
@@ -131,7 +134,7 @@ impl Learner {
         self.silent.start_round();
     }
 
-    /// Whether this member has gone silent in a transfer lately.
+    /// Returns true if `member` is avoided as a source, because it recently stopped responding during a transfer.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.silent.avoids(cx, member)
     }
@@ -144,8 +147,8 @@ impl Learner {
         }
     }
 
-    /// Cancels the running transfer and marks its source as unresponsive. Does nothing if the source is `member`. Returns true if a
-    /// transfer was cancelled.
+    /// Cancels the running fetch, and marks the member that served it as unresponsive. Does nothing if `member` serves the fetch. Returns
+    /// true if a fetch was cancelled.
     pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
         let source = self.learning.as_ref().map(|learning| learning.source);
         let source = source.or(self.copying.map(|(_, source, _)| source));
@@ -155,7 +158,7 @@ impl Learner {
         true
     }
 
-    /// Whether this replica may act on an invitation from `member` now.
+    /// Whether this replica may now act on an invitation from `member` to join a configuration.
     pub(super) fn takes_invitation(&self, cx: &Context, member: MemberId) -> bool {
         !self.is_busy() && !self.silent.ignores(cx, member)
     }
@@ -165,12 +168,12 @@ impl Learner {
         self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)
     }
 
-    /// Whether this member has answered in this round.
+    /// Whether `member` has answered in the current round of status queries.
     pub(super) fn has_answer(&self, member: MemberId) -> bool {
         self.answers.contains_key(&member)
     }
 
-    /// A transfer is running.
+    /// Whether this replica is fetching votes or a checkpoint from another member.
     pub(super) fn is_busy(&self) -> bool {
         self.learning.is_some() || self.copying.is_some()
     }
@@ -182,7 +185,8 @@ impl Learner {
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
-    /// Returns true if this replica proposed its newest vote itself and, according to this round's replies, no majority holds that vote.
+    /// Returns true if this replica proposed its newest vote itself and, according to the replies to the current round of status queries,
+    /// no majority holds that vote.
     pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
         let own = cx.newest();
         let lacks_it = |theirs: &Newest| {
@@ -193,7 +197,7 @@ impl Learner {
             && self.answers.values().filter(has_it).count() < cx.others_needed()
     }
 
-    /// Returns the time since any replying member last received a vote.
+    /// Returns the shortest time since receiving a vote that any member has reported in its status reply.
     pub(super) fn youngest_vote(&self) -> Duration {
         let youngest = self.answers.values().map(|answer| answer.received_ago).min();
         Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
@@ -204,7 +208,7 @@ impl Learner {
         self.learning.is_some()
     }
 
-    /// Whether this is the running transfer of votes.
+    /// Returns true if `fetch` identifies the running transfer of votes.
     pub(super) fn fetches_votes(&self, fetch: FetchId) -> bool {
         self.learning.as_ref().is_some_and(|learning| learning.fetch == fetch)
     }
@@ -218,7 +222,8 @@ impl Learner {
         );
     }
 
-    /// Chooses the source of a transfer. `cached` is the decree of the oldest vote in the cache [XFER-10].
+    /// Evaluates the status replies, and chooses the member to fetch from. `cached` is the decree of the oldest vote in the
+    /// cache [XFER-10].
     pub(super) fn judge_round(
         &mut self,
         cx: &Context,
@@ -246,8 +251,8 @@ impl Learner {
         }
     }
 
-    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, returns those members' replies as
-    /// the error. A member is ignored for a while if it failed to serve the entries that it reported [HARD-391].
+    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, the error holds the status replies
+    /// of the members that are ahead. A member is ignored for a while if it failed to serve the entries that it reported [HARD-391].
     fn choose_source(
         &mut self,
         cx: &Context,
@@ -267,8 +272,8 @@ impl Learner {
         let is_majority = |answers: &[Answer]| {
             answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
         };
-        // Every majority holds all chosen votes. So this replica need not wait for a source that went silent, if the remaining answers form
-        // a majority [XFER-53].
+        // The logs of any majority together hold all chosen votes. So this replica need not wait for a member that timed out in a fetch, if
+        // the other members that answered form a majority with this replica [XFER-53].
         let (mut answers, mut ignored) = split(false);
         if !is_majority(&answers) {
             (answers, ignored) = split(true);
@@ -286,8 +291,8 @@ impl Learner {
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A source with a newer ballot may be ahead although its log is shorter. So check the length of its log only if the
-                    // transfer must reach the cached votes.
+                    // A member whose newest vote has a higher ballot may be ahead although its log is shorter. So the length of its log
+                    // matters only if the fetch must close the gap up to the votes in this replica's cache.
                     window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
@@ -346,15 +351,15 @@ impl Learner {
         let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
         candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
         if candidates.is_empty() {
-            // No member has a suitable checkpoint. Reset the counts of empty transfers, so that a later round tries those logs
-            // again [HARD-372].
+            // No member has a suitable checkpoint. Forget which members' log transfers came back empty, so that a later status round tries
+            // those members again [HARD-372].
             self.empty.clear();
         }
         prng.choose(&candidates).map(|answer| RoundOutcome::CopyState(answer.source()))
     }
 
-    /// LEARN: fetches the votes after the newest accepted one [XFER-14]. The replica remains Initializing until
-    /// the transfer ends [XFER-21].
+    /// Fetches the votes after the newest accepted one (LEARN in the specification) [XFER-14]. The replica remains Initializing until the
+    /// transfer ends [XFER-21].
     pub(super) fn learn_from(
         &mut self,
         cx: &Context,
@@ -387,7 +392,7 @@ impl Learner {
         out.push(Effect::Fetch { fetch, from, request: Message::FetchVotes(header), kind: FetchKind::Votes });
     }
 
-    /// Ends the transfer of votes, if there is one, and notes whether its source has helped.
+    /// Ends the running transfer of votes, if any, and records whether it advanced the local log.
     pub(super) fn end_transfer(
         &mut self,
         cx: &Context,
@@ -426,8 +431,8 @@ impl Learner {
         self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
     }
 
-    /// Ends the copy of a checkpoint that was to replace this replica's state. Returns false if `fetch` is another
-    /// transfer. A source that has failed is avoided for a while [HARD-378].
+    /// Ends the fetch of a checkpoint that was meant to replace this replica's state. Returns false if `fetch` is not the id of that fetch.
+    /// If the fetch failed, its source is avoided for a while [HARD-378].
     pub(super) fn end_copy(
         &mut self,
         cx: &Context,
@@ -444,7 +449,7 @@ impl Learner {
         true
     }
 
-    /// Cancels a transfer, because the configuration that it depends on has changed [XFER-21].
+    /// Cancels the running fetch from another member, because the configuration that the fetch depends on has changed [XFER-21].
     pub(super) fn abandon_transfer(&mut self, out: &mut Emitter) {
         let learning = self.learning.take().map(|learning| learning.fetch);
         let copying = self.copying.take().map(|(fetch, ..)| fetch);
@@ -454,20 +459,21 @@ impl Learner {
     }
 }
 
-/// Returns the first decree to request from `source`. A replica at decree 0 may start at decree 1: no checkpoint can replace a missing
-/// decree 0, but that entry is always empty [HARD-397].
+/// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no later checkpoint and a log that
+/// lacks only decree 0, the fetch starts at decree 1. That is safe, because the entry of decree 0 is always empty [HARD-397].
 fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
     let (log, newest) = (&source.log, source.newest);
-    // With pipelining, the source's log may be newer and still end at this replica's last committed decree. Do not start beyond its end.
+    // With pipelining, the source's log may count as newer although it ends at this replica's last committed decree. Do not start fetching
+    // beyond the end of that log.
     let from = if newest.is_linked {
         window.learns_from(cx).min(newest.position.decree)
     } else {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // With a state on disk, prefer extending the local log to copying a checkpoint. A copied checkpoint leaves the member without a usable
-    // state until the state is copied too. If all members that accepted the checkpoint's decree did that, only the source would have a
-    // usable state.
+    // If the application keeps its state on disk, prefer fetching log entries to copying a checkpoint. After copying a checkpoint, a member
+    // has no usable state until it has also copied the store. If all members that accepted the checkpoint's decree took that path, only the
+    // source would have a usable state.
     let may_continue =
         cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
     if (from == Decree::ZERO && lacks_only_zero) || may_continue {

@@ -1,9 +1,8 @@
-//! Read leases: a primary answers reads without asking the other members, while a majority has promised not to elect
-//! anybody else.
+//! Read leases let a primary answer reads without asking the other members, as long as a majority has promised not to elect anybody else.
 //!
-//! This is the only rule that relies on clocks. The primary counts a lease from before its heartbeat left, and uses
-//! four fifths of the lease. So each clock may run a tenth too fast or too slow, but no clock may stand still. A member
-//! that starts has forgotten which leases it has granted, and so waits for the length of one lease.
+//! This is the only rule that relies on clocks. The primary measures a lease from just before it sent its heartbeat, and uses only 80% of
+//! the duration. So each clock may run 10% fast or slow, but no clock may stand still. After a restart, a member does not know which leases
+//! it has granted, so it waits for one full lease duration.
 
 use std::time::Duration;
 
@@ -42,12 +41,13 @@ impl Lease {
         length
     }
 
-    /// Ends the granted lease: a primary that has decided a change of the configuration no longer uses its lease.
+    /// Ends the lease that this replica has granted to the primary. This is safe, because a primary stops using its lease once it has
+    /// committed a configuration change.
     pub(super) const fn configuration_changed(&mut self, cx: &Context) {
         self.granted_until = cx.now;
     }
 
-    /// From now on, answers to the heartbeats up to `heartbeat` grant no lease.
+    /// From now on, ignores leases granted in reply to heartbeats whose timestamp is `heartbeat` or earlier.
     pub(super) const fn void_until(&mut self, heartbeat: Instant) {
         self.given_up = heartbeat;
     }

@@ -1,8 +1,7 @@
 //! The capacities of the tables and queues in the engine and the node.
 //!
-//! A table that is not listed here needs no limit of its own, because each of its entries ends with its owner: a
-//! connection, a member of the configuration, a term or a log file. A full table never drops or locks out what a
-//! present member needs.
+//! Tables that are not listed here need no limit. Each of their entries belongs to a connection, a member, a term or a log file, and is
+//! removed with it. A full table never evicts or rejects an entry that a current member needs.
 
 use std::collections::BTreeMap;
 
@@ -13,34 +12,36 @@ use std::collections::BTreeMap;
 pub struct Limits {
     /// The maximum number of entries for non-members in each table. Entries for members do not count towards the limit.
     pub non_members: usize,
-    /// The maximum number of runs (process lifetimes) per member that a primary tracks for forwarding in one term. If a member exceeds the
-    /// limit, the primary starts a new term.
+    /// A primary tracks forwarded requests separately for each start of a member's process. This is the maximum number of starts that it
+    /// tracks per member in one term. If a member exceeds the limit, the primary starts a new term.
     pub forwarding_runs: usize,
-    /// The most bytes in a forwarded batch, unless the batch is a single request.
+    /// The maximum size in bytes of a batch of requests that is forwarded to the primary. A batch with only one request may be larger.
     pub forwarded_bytes: usize,
     /// How many forwarded batches may be on their way to the primary. Further requests wait, and form the next batch.
     pub forwarded_batches: usize,
-    /// The most bytes in a vote that requests are batched into [WIRE-89].
+    /// The size limit, in bytes, for batching requests into one vote [WIRE-89].
     pub batched_bytes: u64,
-    /// The maximum number of read rounds that may wait for their read index to be committed. Further reads wait for the next round.
+    /// The maximum number of batches of reads that may wait for their read index to be committed. Further reads wait for the next batch.
     pub read_rounds: usize,
-    /// How many answers may wait for the application's consent. Beyond that the oldest is dropped, like a lost message.
+    /// The maximum number of acknowledgements and promises that may await the application's approval. Beyond that, the oldest is dropped,
+    /// like a lost message.
     pub unapproved_answers: usize,
-    /// The maximum number of messages that may wait for a log write. The same limit applies separately to writes of small files. Excess
-    /// messages are dropped, so that a hanging disk does not fill the memory.
+    /// The maximum number of messages that may wait for a log write. The same limit applies separately to the messages that wait for a
+    /// write of a small metadata file. Excess messages are dropped, so that a hanging disk does not fill the memory.
     pub held_messages: usize,
-    /// The maximum number of commit times that are kept for decrees that are not applied yet. Four samples are taken per second. While the
-    /// table is full, new decrees get the time of the next sample that fits.
+    /// The maximum number of samples that record when the decrees that await execution were committed. Four samples are taken per second.
+    /// While the table is full, no sample is added, and new decrees count as committed at the time of the next sample.
     pub lag_samples: usize,
-    /// The number of recent decrees whose history hash is kept, even if their log is deleted. For earlier decrees, only samples remain.
+    /// The number of recent decrees for which the hash of the executed requests is kept, even after their log file is deleted. For earlier
+    /// decrees, only a sample of the hashes is kept.
     pub history_hashes: usize,
-    /// The number of recent commands whose answer checksums are kept, at 16 bytes each. If members diverge at an older command, only a
-    /// range of decrees can be reported.
+    /// The number of recent commands for which a checksum of the application's answer is kept, at 16 bytes each. If members diverge at an
+    /// older command, the report can name only a range of decrees.
     pub answer_checksums: usize,
 }
 
 impl Limits {
-    /// The limits of every real replica.
+    /// The limits that every production replica uses.
     pub const DEFAULT: Limits = Limits {
         non_members: 64,
         forwarding_runs: 1024,

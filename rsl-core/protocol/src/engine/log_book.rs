@@ -31,15 +31,15 @@ struct Pending {
     before: AcceptorState,
 }
 
-/// The numbers of appends and the list of log files. The driver writes the files; the engine decides their
-/// names and order.
+/// Tracks the sequence numbers of log appends, and the list of log files. The engine decides the names and order of the files, and the
+/// driver writes them.
 #[derive(Debug)]
 pub(super) struct LogBook {
     /// The number of the last append.
     last: AppendSeq,
     /// The number of the last durable append. Never above `last`.
     durable: AppendSeq,
-    /// The appends after `durable`, in order.
+    /// The log appends that are not durable yet, oldest first.
     pending: VecDeque<Pending>,
     /// The total length of the records in `pending`, in bytes.
     pending_len: u64,
@@ -47,7 +47,7 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The file size at which the log is rotated. It is randomized for each file [STOR-24].
     limit: u64,
-    /// The name of the log file that was started when damage was last found in earlier files.
+    /// The decree that names the log file which was started after damage was last found. The damage is in earlier files.
     renewed_from: Decree,
     /// The oldest decree that the driver still serves. Set if the driver also serves files that were removed from `files` [XFER-54].
     served_from: Option<Decree>,
@@ -133,13 +133,13 @@ impl LogBook {
         self.renewed_from
     }
 
-    /// The first vote of the newest file, if it has one.
+    /// Returns the decree of the first vote in the newest log file, or `None` if that file holds no vote.
     pub(super) fn newest_first_vote(&self) -> Option<Decree> {
         self.files.back().and_then(|file| file.votes).map(|(first, _)| first)
     }
 
-    /// Whether a log file named `name` may be created, which requires that all existing files have lower names. If a crash has left an
-    /// empty file, that file receives the next record, whatever its decree, and is not created again [HARD-371].
+    /// Returns true if a log file may be created with the decree `name` as its name. All existing files must be named after lower decrees.
+    /// If a crash has left an empty log file, that file is reused for the next record, whatever the record's decree [HARD-371].
     pub(super) fn may_start(&self, name: Decree) -> bool {
         self.files.back().is_none_or(|file| file.name < name)
     }
@@ -163,7 +163,7 @@ impl LogBook {
         file.len += len;
         if let Record::Vote(vote) = record {
             let decree = vote.decree();
-            // The file's first decree can decrease, because a linked vote may replace votes in earlier files.
+            // The lowest decree in the file can decrease, because with pipelining a vote may replace votes in earlier files.
             file.votes = Some(file.votes.map_or((decree, decree), |(first, _)| (first.min(decree), decree)));
         }
         self.last

@@ -14,24 +14,25 @@ use super::right_to_vote::Admission;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 
-/// What this replica knows about the members, and about configurations other than the voting configuration.
+/// What this replica knows about the members, and about configurations other than the one in which it currently votes.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     /// The configuration of the applied state, followed by the configurations that are committed but not yet applied. Never empty.
     state_configurations: VecDeque<Configuration>,
     /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones are refused.
     defunct: u32,
-    /// The last `Event::Links`, kept for the peers of a later configuration.
+    /// The connection states from the last `Event::Links`. They are kept to initialize the peers of a later configuration.
     links: Vec<PeerLink>,
-    /// The addresses of the members of earlier configurations, since this process started.
+    /// The addresses of the members of all earlier configurations that this process has seen since it started.
     former_members: BTreeSet<Ipv4Addr>,
-    /// Maps each replica to the configuration that it last reported as defunct. Such a report takes effect only when a second replica
-    /// confirms it [HARD-307].
+    /// Maps each replica to the configuration that it last reported as defunct (retired). Such a report takes effect only when a second
+    /// replica confirms it [HARD-307].
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// The time of the first status reply from a member in a defunct configuration, and the last committed decree at that time. The next
-    /// commit resets this field. A change of role does not, because a member that may not lead changes its role in every status round.
+    /// When a status reply first showed that a member is still in a retired configuration, and the last committed decree at that time. The
+    /// next commit resets this field. A change of role does not reset it, because a replica that may not lead changes its role with every
+    /// round of status queries.
     lacks_members_since: Option<(Instant, Decree)>,
 }
 
@@ -62,12 +63,12 @@ impl Membership {
         reached.next().unwrap_or_else(|| self.state_configuration()).clone()
     }
 
-    /// Makes the initial configuration of a newly founded set the configuration of the applied state.
+    /// Starts tracking the first configuration of a newly founded set as the configuration of the applied state.
     pub(super) fn on_founded(&mut self, cx: &Context) {
         self.state_configurations = [cx.configuration.clone()].into();
     }
 
-    /// If the passed vote changes the members, queues the new configuration until that vote is executed.
+    /// If the committed `vote` changes the members, queues the new configuration until that vote is executed.
     pub(super) fn note_passed(&mut self, cx: &Context, vote: &Vote) {
         if let Some(members) = vote.reconfiguration() {
             let number = cx.configuration.number.saturating_add(1);
@@ -79,15 +80,15 @@ impl Membership {
         }
     }
 
-    /// Moves the state to the newest configuration whose change has been executed.
+    /// Updates the configuration of the applied state, now that the application has executed `decree`.
     pub(super) fn note_executed(&mut self, decree: Decree) {
         while self.state_configurations.get(1).is_some_and(|next| next.initial_decree.previous() <= decree) {
             self.state_configurations.pop_front();
         }
     }
 
-    /// Prepares for a configuration change. Remembers the current members' addresses, and makes the invitations to the next configuration
-    /// due at once.
+    /// Prepares for a configuration change. Remembers the current members' addresses, and schedules the invitations to join the next
+    /// configuration for immediate sending.
     pub(super) fn leave_configuration(&mut self, cx: &Context) {
         self.former_members.extend(cx.peers.values().map(Peer::ip));
         self.invite_at = cx.now;
@@ -102,7 +103,8 @@ impl Membership {
         &self.links
     }
 
-    /// DEFUNCT: a vote of the next configuration proves that configuration `number` is defunct [PROTO-75].
+    /// Marks configuration `number` as defunct (retired), as proved by a vote of the next configuration. The specification names this step
+    /// DEFUNCT [PROTO-75].
     pub(super) fn note_defunct(
         &mut self,
         cx: &Context,
@@ -150,7 +152,8 @@ impl Membership {
         out.answer(cx, from, Named::DefunctConfiguration(header));
     }
 
-    /// Returns true if invitations must still be sent. They stop once the previous configuration is known to be defunct [PROTO-150].
+    /// Returns true if this replica must still invite the members to join the current configuration. Invitations stop once the previous
+    /// configuration is known to be defunct (retired) [PROTO-150].
     pub(super) fn invites_members(&self, cx: &Context) -> bool {
         cx.configuration.number > self.defunct.saturating_add(1)
     }
@@ -159,7 +162,7 @@ impl Membership {
         (self.invites_members(cx) && !cx.differs).then_some(self.invite_at)
     }
 
-    /// Sends invitations to the members of a new configuration [PROTO-150] [WIRE-105].
+    /// Invites the members of a new configuration to join it [PROTO-150] [WIRE-105].
     pub(super) fn invite_members(
         &mut self,
         cx: &Context,
@@ -186,12 +189,12 @@ impl Membership {
         }
     }
 
-    /// Invites a member that is still in a defunct configuration, once the status rounds have made no progress for two election delays.
-    /// Normally a vote or a Prepare prompts the member to request an invitation. But sending those needs a majority, which may not exist
-    /// without that member [HARD-396].
+    /// Invites a member that is still in a defunct (retired) configuration, once the status rounds have made no progress for two election
+    /// delays. Normally the member requests an invitation when it receives a vote or a Prepare. But those are sent only if there is a
+    /// majority, which may be impossible without that member [HARD-396].
     ///
-    /// A secondary also invites a member of a defunct configuration while a long vote is on its way. The primary's invitation would wait
-    /// for that vote, and would name a checkpoint that is gone when the invitation arrives.
+    /// A secondary also invites such a member while a long vote is in transit. The primary's invitation would be queued behind that vote,
+    /// and the checkpoint that it names would be gone by the time it arrived.
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,
@@ -222,7 +225,7 @@ impl Membership {
     }
 }
 
-/// Answers a JoinRequest with an invitation [PROTO-153].
+/// Answers a `JoinRequest` by inviting the sender to join this replica's configuration [PROTO-153].
 pub(super) fn on_join_request(
     cx: &Context,
     out: &mut Emitter,
@@ -246,8 +249,8 @@ fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, 
         .with_known_run(admission.run_of(to))
 }
 
-/// The checksum of a message of this replica. A message that cannot be encoded is never sent, so its value does
-/// not matter.
+/// Returns the checksum of an outgoing message. Returns 0 if the message cannot be encoded, which is harmless because it is then never
+/// sent.
 pub(super) fn checksum_of(message: &Message) -> u64 {
     message.encode().map_or(0, |bytes| message_checksum(&bytes))
 }

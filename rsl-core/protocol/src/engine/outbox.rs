@@ -11,7 +11,7 @@ use crate::wire::Message;
 /// Invariant: a message with `after` never leaves before that append is durable [PROTO-27].
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// The last durable append.
+    /// The sequence number of the last log append that is durable.
     durable: AppendSeq,
     /// The waiting messages in the order of submission, each with the append that it waits for.
     waiting: VecDeque<(AppendSeq, Destination, Message)>,
@@ -44,8 +44,7 @@ impl Outbox {
         }
     }
 
-    /// All appends up to `through` are durable. Returns the messages that may leave now, in the order of
-    /// submission.
+    /// Records that all appends up to `through` are durable. Returns the messages that may now be sent, in the order of submission.
     pub fn appended(&mut self, through: AppendSeq) -> Vec<(Destination, Message)> {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;

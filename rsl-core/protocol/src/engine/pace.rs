@@ -1,17 +1,19 @@
-//! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
+//! Lets a primary track how many decrees each member has applied. This matters because a successor must apply all committed decrees before
+//! it leads.
 //!
-//! So a primary whose own execution hangs or falls behind makes way for a member that has executed more. And while every secondary is more
-//! than an election delay behind, the primary slows the writes: it proposes one vote for every two decrees that the most advanced secondary
-//! executes. Once that secondary is close again, the primary proposes two votes for each executed decree, until this limit no longer delays
-//! a request.
+//! If the primary's own application hangs or falls behind, the primary hands over to a member that has applied more.
+//!
+//! If every secondary is more than an election delay behind, the primary throttles writes. It proposes one vote for every two decrees that
+//! the most advanced secondary applies. Once that secondary has nearly caught up, the limit rises to two votes per applied decree. The
+//! limit is removed when it no longer delays any request.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::context::Context;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// While the writes are slowed, each vote costs `VOTE` credits. Each decree that the pace-setting member executes earns `FAR` credits if
-/// the member is far behind, and `NEAR` credits if it is close.
+/// While writes are throttled, each proposed vote costs the primary `VOTE` credits. The primary earns credits for each decree that the
+/// pace-setting secondary executes: `FAR` if that secondary is far behind, and `NEAR` if it is close.
 const VOTE: u64 = 2;
 const FAR: u64 = 1;
 const NEAR: u64 = 4;
@@ -38,16 +40,16 @@ pub(super) struct Pace {
     own: Execution,
     /// Whether this primary had decrees left to execute after the last call of the engine.
     was_busy: bool,
-    /// The voting members that have reported their last executed decree.
+    /// The execution progress of each voting member that has reported its last executed decree.
     members: BTreeMap<MemberId, Execution>,
     /// Samples of the primary's last applied decree, one per heartbeat. The samples of the last election delay are kept, plus one older
     /// sample.
     marks: VecDeque<(Instant, Decree)>,
     /// Samples of the last committed decree, one per heartbeat. The samples of the last majority timeout are kept, plus one older sample.
     backlog: VecDeque<(Instant, Decree)>,
-    /// The member that was last asked to take over because of the backlog.
+    /// The member that was last asked to take over because this primary applies decrees too slowly.
     asked: Option<MemberId>,
-    /// Set while the writes are slowed.
+    /// The state of write throttling, or `None` if writes are not throttled.
     brake: Option<Brake>,
 }
 
@@ -79,8 +81,9 @@ impl Pace {
             .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
     }
 
-    /// Called at each heartbeat. If this primary has left committed decrees unapplied for a whole majority timeout, returns a successor
-    /// that has applied them. Successors are tried round-robin, because a member's application may decline to lead [V7-57].
+    /// Returns a member that should take over because this primary applies decrees too slowly. That is the case if committed decrees have
+    /// stayed unapplied here for `majority_timeout`, and the member has applied them. Members are tried round-robin, because a member's
+    /// application may decline to lead [V7-57]. Called at each heartbeat.
     pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
         self.backlog.push_back((cx.now, cx.passed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
@@ -141,7 +144,7 @@ impl Pace {
         let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
         self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
-            // Keep throttling while requests are still held back. Releasing them all at once would put the member far behind again.
+            // Keep throttling while requests are still held back. Releasing them all at once would put the lagging member far behind again.
             (!is_near || was_holding).then(|| {
                 RareBranch::Throttled.reached();
                 Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }
@@ -162,7 +165,7 @@ impl Pace {
         self.brake.is_some_and(|brake| brake.credit < VOTE)
     }
 
-    /// Deducts the credit for a queued vote that is proposed.
+    /// While writes are throttled, charges the cost of proposing one queued vote against the primary's credit.
     pub(super) fn spend(&mut self) {
         self.brake.iter_mut().for_each(|brake| brake.credit = brake.credit.saturating_sub(VOTE));
     }

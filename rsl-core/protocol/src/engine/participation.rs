@@ -14,7 +14,7 @@ use crate::wire::{Announcement, StatusResponse};
 pub enum Unready {
     /// The replica is not a member.
     Inactive,
-    /// The replica's directory may have lost promises or votes.
+    /// The replica is waiting for its right to vote, because its directory may have lost promises or votes.
     Waits(Wait),
     /// Too few members answer the replica.
     NoMajority {
@@ -31,7 +31,7 @@ pub enum Unready {
     NothingChosen,
     /// The replica is copying the application's state.
     LacksState,
-    /// A write to the replica's log does not end.
+    /// A write to the replica's log hangs.
     LogHangs,
     /// The replica refuses the votes of the primary, because it has promised a higher ballot.
     HigherPromise,
@@ -94,15 +94,15 @@ impl fmt::Display for Unready {
 /// `None` means that it has not answered.
 pub type Probe = (MemberId, Option<(StatusResponse, Option<Announcement>)>);
 
-/// Why a proposed member would not vote.
+/// Why a member of a proposed configuration would not be able to vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Absence {
     /// Nobody answers at the member's learn port.
     Silent,
-    /// This other member answers at the member's learn port.
+    /// A different member, with the given id, answers at the proposed member's learn port.
     OtherMember(MemberId),
-    /// The member takes packets on this port, and the proposal names another port.
+    /// The member uses the given packet port, but the proposed list of members names a different port.
     OtherPort(u16),
     /// The member belongs to another set.
     OtherSet,
@@ -110,7 +110,7 @@ pub enum Absence {
     NotFollowing,
     /// The member is new, and the primary has no checkpoint from which it could start.
     NoCheckpoint,
-    /// The member is a voter with a new address, and the replica at that address has another directory.
+    /// The member is a voter with a new address, and the replica at that address uses a different data directory than the member did.
     OtherDirectory,
     /// The member has a new address, and another process still answers at the old address.
     Twice,
@@ -163,8 +163,9 @@ pub(super) fn absence(
     }
     let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
     if known.is_some() {
-        // Treat a member as following if it has the newest vote, because its first acknowledgement to this primary may still be in flight.
-        // This does not apply with a state on disk, where a member receives votes before it has the state.
+        // A member that has the newest vote counts as following this primary, because its first acknowledgement may still be in flight.
+        // This does not apply if the application keeps its state on disk, because a member then receives votes before it has a copy of the
+        // state.
         let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
         let has_vote = works && is_level && !cx.settings.stores_state;
         return (!follows && !has_vote).then_some(Absence::NotFollowing);

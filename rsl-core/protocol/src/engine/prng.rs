@@ -1,4 +1,4 @@
-//! Random numbers from a seed: the only source of randomness in the engine and in the simulator.
+//! A seeded random number generator. It is the only source of randomness in the engine and in the simulator.
 
 use std::time::Duration;
 

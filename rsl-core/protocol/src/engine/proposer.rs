@@ -1,4 +1,5 @@
-//! The proposer: queued votes, votes in flight, their majority, and the calls that wait for them.
+//! The proposer, which tracks a primary's queued votes, its votes in flight and their acknowledgements. It also tracks the application's
+//! calls that wait for those votes.
 
 mod forwarded;
 mod queue;
@@ -35,13 +36,13 @@ pub(super) struct Proposal {
     pub(super) change: Option<ChangeToken>,
 }
 
-/// The proposed vote that has no majority yet.
+/// A proposed vote that a majority has not accepted yet.
 #[derive(Debug)]
 pub(super) struct Outstanding {
     pub(super) vote: Vote,
     /// The application's calls that are waiting for this vote to be committed.
     pub(super) proposal: Proposal,
-    /// The number of the append that writes the vote to the local log.
+    /// The sequence number of the append operation that writes the vote to the local log.
     seq: AppendSeq,
     pub(super) proposed_at: Instant,
     /// The cumulative size in bytes: the size of this vote plus the `total` of the previous vote in flight.
@@ -78,12 +79,13 @@ pub(super) struct Proposer {
     awaits_identity: Option<Instant>,
     /// The average size of the recent votes that contained requests.
     usual_len: u64,
-    /// The writes are slowed, so a batch may not grow beyond `usual_len`. Larger batches would cancel the slowdown.
+    /// Whether writes are being throttled. If so, a batch may not grow beyond `usual_len`, because larger batches would defeat the
+    /// throttling.
     is_slowed: bool,
     /// The decree that follows the first vote of this term.
     fence: Decree,
-    /// This replica has won an election, and the application may start no decree before the first vote is chosen
-    /// [PROTO-129].
+    /// True while execution is paused after this replica has won an election. The application may not start to execute another decree until
+    /// the term's first vote is committed [PROTO-129].
     execution_held: bool,
     /// When this primary proposed its last vote.
     proposed_at: Instant,
@@ -104,8 +106,8 @@ impl Proposer {
         self.relinquishing
     }
 
-    /// Returns true for a short time after this primary has proposed the vote with which it steps down. The time is limited because
-    /// committing that vote may require another member to catch up from this primary first.
+    /// Returns true for a short time after this primary has proposed the vote with which it steps down. Meanwhile it answers no status
+    /// queries. The time is limited because another member may have to catch up from this primary before that vote can be committed.
     pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
@@ -118,8 +120,8 @@ impl Proposer {
         self.is_stalled
     }
 
-    /// Returns true if this primary should still signal that it is alive. A draining or stalled primary stays silent, so that the other
-    /// members elect a successor.
+    /// Returns true if this primary should still signal that it is alive. A primary that takes no more requests or makes no progress stays
+    /// silent, so that the other members elect a successor.
     pub(super) const fn holds_office(&self) -> bool {
         !self.draining && !self.is_stalled
     }
@@ -141,9 +143,9 @@ impl Proposer {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Returns the time since which this primary has been waiting without progress. For a vote in flight, a commit or the traffic of a long
-    /// message counts as progress. Queued requests may also be waiting for the set's identity to be persisted, which never completes on a
-    /// hanging disk.
+    /// Returns the time since which this primary has been waiting without progress. While it waits for a vote in flight, any commit or the
+    /// ongoing transmission of a large message counts as progress. The primary also counts as waiting while queued requests need the set's
+    /// identity to be persisted, because a hung disk never completes that write.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
         let since = self.waits_since().filter(|_| !cx.decides_alone());
@@ -151,8 +153,8 @@ impl Proposer {
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
-    /// Returns the last time at which a long message made progress. Only voters that have yet to acknowledge the oldest vote count, because
-    /// traffic with other members may be just forwarded requests.
+    /// Returns the last time at which the transmission of a large message made progress. It considers only voting members that have not
+    /// acknowledged the oldest vote in flight, because traffic with other members may be just forwarded requests.
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
@@ -192,8 +194,8 @@ impl Proposer {
     }
 
     /// Returns this term's fence: the highest decree at which an earlier primary's proposal can still be committed. The fence is known once
-    /// a majority has accepted this primary's first vote. An earlier primary was then at most one decree ahead of that vote, or else its
-    /// votes in flight can no longer be committed.
+    /// a majority has accepted this primary's first vote. From then on, no proposal of an earlier primary can be committed more than one
+    /// decree after that first vote.
     pub(super) fn fence(&self, cx: &Context) -> Option<Decree> {
         self.is_established(cx).then_some(self.fence)
     }
@@ -228,12 +230,12 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // Stop proposing if nothing has been committed for a majority timeout. Otherwise sending new long votes would count as progress,
-        // and would hide the stall.
+        // Stop proposing if nothing has been committed within `majority_timeout`. Transmitting a large vote counts as progress, so further
+        // proposals could hide that the primary is stalled.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
-        // The first vote of a term is in flight alone, because the application learns that this replica is primary only
-        // when that vote is chosen.
+        // No other vote may be in flight together with the first vote of a term, because the application learns that this replica is
+        // primary only when that first vote is chosen.
         self.chosen_at.is_some()
             && !self.is_stalled
             && !is_stuck
@@ -283,7 +285,7 @@ impl Proposer {
         }
     }
 
-    /// Queues a request, or aborts it if this replica takes none.
+    /// Queues a request, or aborts it if this replica does not accept requests now.
     pub(super) fn on_request(&mut self, cx: &Context, out: &mut Emitter, request: Request) {
         if let Some(reason) = self.refusal() {
             return out.apply(Apply::Abort { token: request.token, reason });
@@ -294,7 +296,7 @@ impl Proposer {
         self.queue.push(request, envelope, self.batch_limit(cx));
     }
 
-    /// Queues a vote for another member set [PROTO-101].
+    /// Queues a vote that changes the members [PROTO-101].
     pub(super) fn on_change_configuration(
         &mut self,
         cx: &Context,
@@ -309,8 +311,8 @@ impl Proposer {
         self.queue.push_change(members, token);
     }
 
-    /// Queues a vote that gives up leadership [PROTO-113]. Ignored if no other member can take over [HARD-564],
-    /// and below version 5 [PROTO-46].
+    /// Queues a vote with which this primary steps down [PROTO-113]. Does nothing if no other member can take over [HARD-564], or if the
+    /// protocol version is below 5 [PROTO-46].
     pub(super) fn on_relinquish(&mut self, cx: &Context, out: &mut Emitter) {
         if !(cx.role == Role::Primary || self.is_primary) || !cx.version.has_relinquish() {
             return;
@@ -406,8 +408,8 @@ impl Proposer {
         is_in_flight
     }
 
-    /// Whether the oldest vote in flight still lacks acknowledgements, so that a completed local write cannot make it
-    /// chosen.
+    /// Whether the oldest vote in flight still lacks acknowledgements from other members. If so, completing the local log write cannot
+    /// commit the vote.
     pub(super) fn awaits_acknowledgements(&self, cx: &Context) -> bool {
         let oldest = self.outstanding.front();
         oldest.is_some_and(|oldest| self.acknowledgements_of(oldest.vote.decree()) < cx.others_needed())
@@ -437,7 +439,7 @@ impl Proposer {
         })
     }
 
-    /// A vote of this primary is chosen.
+    /// Records that one of this primary's votes has been committed.
     pub(super) fn note_majority(&mut self, cx: &Context) {
         self.chosen_at = Some(cx.now);
         if self.outstanding.is_empty() {
@@ -468,13 +470,14 @@ impl Proposer {
         }
         let is_moving = self.moved_at(cx).is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
         if cx.now.since(proposed_at) >= cx.settings.vote_max_outstanding_interval && !is_moving {
-            // A primary without a majority for this long steps down [DEC-2].
+            // Step down, because the oldest vote in flight has waited too long for a majority [DEC-2].
             out.report(Report::VoteOutstandingTooLong(outstanding.vote.decree()));
             return Tenure::StepsDown;
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
         if cx.settings.fast_failover && newest.vote.encoded().len() <= SHORT_VOTE {
-            // Resend early. A lagging member has dropped the vote, and does not acknowledge the votes that it fetches while catching up.
+            // Resend without waiting for the retry interval. A lagging member may have dropped the vote. It does not acknowledge the votes
+            // that it fetches while catching up, so it needs to receive this vote again.
             out.resend_to_idle(cx, &message, has_answered);
         } else {
             out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);
@@ -494,8 +497,8 @@ impl Proposer {
         }
     }
 
-    /// Aborts all waiting requests in order, then tells the application that the replica is no longer primary
-    /// [PROTO-131]. The application hears that after it has executed every passed decree [HARD-328].
+    /// Aborts all waiting requests in order, then tells the application that the replica is no longer primary [PROTO-131]. The application
+    /// gets that notification after it has executed every committed decree [HARD-328].
     pub(super) fn demote(&mut self, out: &mut Emitter) {
         self.release_execution(out);
         self.abort_proposals(out, AbortReason::NotPrimary);

@@ -53,8 +53,8 @@ impl Engine {
 
     /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
     pub(super) fn takes_queued(&self) -> bool {
-        // A draining primary (one that takes no more requests) is never slowed. It sends no heartbeats, so it would get no reports that
-        // could end the slowdown.
+        // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it would not get the members'
+        // progress reports that end the throttling.
         let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
         self.proposer.has_queued_votes()
             && !self.handover.holds_requests()
@@ -62,8 +62,8 @@ impl Engine {
             && !self.proposer.awaits_identity()
     }
 
-    /// A primary proposes the next vote, if there is room for another vote in flight [PROTO-102]. A replica that has
-    /// lost leadership tells the application [PROTO-127].
+    /// On a primary, proposes the next vote if there is room for another vote in flight [PROTO-102]. On a replica that has lost leadership,
+    /// notifies the application of the loss [PROTO-127].
     pub(super) fn propose_or_demote(&mut self) {
         if self.cx.stopped {
             return;
@@ -95,8 +95,8 @@ impl Engine {
         }
     }
 
-    /// Announces as successor the voter that can take over soonest. The message is sent before the vote with which this primary steps
-    /// down [V7-57].
+    /// Chooses the voting member that can take over soonest, and announces it as this primary's successor. The announcement is sent before
+    /// the vote with which this primary steps down [V7-57].
     fn name_successor(&mut self) {
         let (cx, pace) = (&self.cx, &self.pace);
         let has_acknowledged = |member| {
@@ -124,7 +124,7 @@ impl Engine {
     }
 
     /// Tells each member which forwarded batches this primary will never propose, so that the member can retry them with the next primary.
-    /// The member cannot tell from the log, because another caller may have submitted an identical request.
+    /// The log does not show whether a member's batch was proposed, because another caller may have submitted an identical request.
     fn end_forwarding(&mut self) {
         for member in self.heartbeats.subscribers().chain([self.cx.settings.member]) {
             let ended = Named::ForwardsEnded(self.cx.term_header(), self.proposer.last_proposed(member));
@@ -132,8 +132,8 @@ impl Engine {
         }
     }
 
-    /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a
-    /// time, unless it is linked [PROTO-65] [V7-11].
+    /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a time, unless the set uses
+    /// pipelining [PROTO-65] [V7-11].
     pub(super) fn propose(&mut self, vote: Vote, proposal: Proposal) {
         self.proposer.begin_proposal(&self.cx, &vote);
         self.heartbeats.proposed(self.cx.passed);
@@ -142,8 +142,8 @@ impl Engine {
             self.give_up_lease();
         }
         self.leadership.start_quorum_check(&self.cx);
-        // The vote leaves while this replica logs it [DEC-11]. The promise for its ballot has been durable
-        // since the election [PROTO-7].
+        // Send the vote in parallel with the local log write [DEC-11]. The promise for the vote's ballot has been durable since the
+        // election [PROTO-7].
         let has_peers = !self.cx.peers.is_empty();
         let is_sole_voter = self.cx.decides_alone();
         if has_peers && !is_sole_voter {
@@ -153,8 +153,8 @@ impl Engine {
             self.window.make_room(&self.cx, vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.cx.now));
-        // After a crash, a sole voter waits for every non-voting member that is ahead of it. So the voter sends a vote only once it is
-        // durable here, and no member gets ahead [V7-46].
+        // If this replica is the only voting member, it sends a vote only once the vote is durable locally. Otherwise a non-voting member
+        // could be ahead after a crash, and this replica would have to wait for that member [V7-46].
         if has_peers && is_sole_voter {
             self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.gate());
         }
@@ -172,17 +172,16 @@ impl Engine {
         }
     }
 
-    /// Handles a `VoteLearned`, the acknowledgement of a non-voting member. The message is ignored if it comes from a voter, because a
-    /// voter sends it only while it lacks the application's state.
+    /// Handles a `VoteLearned` message, with which a non-voting member acknowledges a vote. The message is ignored if it comes from a
+    /// voting member, which sends it only while that member has no copy of the application's state.
     pub(super) fn on_vote_learned(&mut self, header: &Header) {
         if self.cx.role == Role::Primary && !self.cx.is_voter(header.member) {
             self.cx.note_peer_vote(header.member, header.decree, header.payload);
         }
     }
 
-    /// An outstanding vote is chosen when a majority holds it durably. This replica counts when its own record
-    /// is durable [PROTO-27]. The other members can be the majority without it, so that a slow disk here delays
-    /// nobody.
+    /// Commits each vote in flight that a majority has stored durably. This replica counts towards the majority once its own log write is
+    /// durable [PROTO-27]. The other members can also form a majority on their own, so a slow local disk delays nobody.
     pub(super) fn check_majority(&mut self) {
         while self.cx.role == Role::Primary
             && !self.cx.stopped
@@ -250,7 +249,7 @@ impl Engine {
     }
 
     /// Returns true if an idle primary can skip the periodic empty vote. A vote with requests must always be followed by another vote,
-    /// because a restore has no other proof that the requests were committed.
+    /// because when the state is restored from the log, that next vote is the only proof that the requests were committed.
     fn needs_no_vote(&self) -> bool {
         self.cx.settings.fast_failover
             && self.proposer.is_established(&self.cx)
@@ -286,7 +285,7 @@ impl Engine {
     }
 
     fn review_pace(&mut self) {
-        // Without subscribers the slowdown ends now, because no further heartbeat would end it.
+        // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat would end the slowdown.
         if self.heartbeats.has_subscribers() {
             self.pace.review(&self.cx)
         } else {

@@ -24,7 +24,7 @@ use super::proposer::Proposer;
 use crate::types::{Ballot, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, Named, StatusResponse};
 
-/// If the members that were asked first have not answered within this time, all are asked.
+/// A read index query may go to only the fastest members at first. If they have not answered within this time, it is sent to all members.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
 /// One in this many read index queries is sent to all members, to find out whether another member now replies faster.
 const ALL_EVERY: u64 = 64;
@@ -36,14 +36,14 @@ pub struct ReadToken(pub u64);
 /// One read index query to the members. It serves all reads that began before the query was sent.
 #[derive(Debug)]
 struct Round {
-    /// The last read that this round covers.
+    /// The newest read that this read index query serves.
     last: ReadToken,
     asked_at: Instant,
     /// When to ask all members, if only some were asked.
     widens_at: Option<Instant>,
     /// The configuration number at the time of the query.
     configuration: u32,
-    /// This replica's ballot, if it was primary when it asked.
+    /// This replica's ballot, if it was primary when it sent the query.
     led: Option<Ballot>,
     /// This replica's contribution to the read index. A primary uses its last committed decree, other voters use their newest accepted
     /// decree, and a non-voting member uses 0.
@@ -68,14 +68,14 @@ impl Round {
 /// Tracks the consistent reads that are waiting for their read index to be committed.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndex {
-    /// The newest read that is not yet covered by a query.
+    /// The newest read for which no read index query has been sent yet.
     waiting: Option<ReadToken>,
-    /// The pending rounds, by query number. A round is pending until its read index is committed.
+    /// The pending read index queries, by query number. A query is pending until its read index is committed.
     rounds: BTreeMap<u64, Round>,
     /// The number of read index queries so far.
     asked: u64,
     asked_at: Option<Instant>,
-    /// The members that replied in time for the last completed round.
+    /// The members that replied in time to the last completed read index query.
     quickest: Vec<MemberId>,
     /// The shortest time between two read index queries.
     interval: Duration,
@@ -120,7 +120,7 @@ impl ReadIndex {
         let (now, passed, configuration) = (cx.now, cx.passed, cx.configuration.number);
         let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
-            // A configuration change invalidates the round, because the new members may have committed later decrees.
+            // A configuration change invalidates the read index query, because the new members may have committed later decrees.
             let is_valid = follows && round.configuration == configuration;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
@@ -141,7 +141,7 @@ impl ReadIndex {
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        // If a finished round has freed a slot, start the next round at once.
+        // If the number of concurrent read rounds was at its limit and a round has finished, start the next round at once.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }
@@ -151,7 +151,7 @@ impl ReadIndex {
         self.rounds.len() >= cx.settings.limits.read_rounds
     }
 
-    /// Repeats the read index queries that still need an answer of this member.
+    /// Resends to `member` the read index queries that still need its answer.
     pub(super) fn ask_again(&self, cx: &Context, out: &mut Emitter, member: MemberId) {
         let is_open = |round: &Round| {
             round.decree(cx.others_needed()).is_none() && !round.answers.contains_key(&member)
@@ -172,7 +172,8 @@ impl ReadIndex {
         late.chain(self.may_ask(cx).then_some(next)).min()
     }
 
-    /// Returns true if a new round may start. That requires a waiting read, a majority of replies for the previous round, and a free slot.
+    /// Returns true if a new read index query may be sent. A read must be waiting, a majority must have answered the previous query, and
+    /// the number of pending queries must be below its limit.
     fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
             self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
@@ -209,8 +210,8 @@ impl ReadIndex {
         first.into_iter().for_each(|member| send_query(cx, out, number, Destination::Peer(member)));
     }
 
-    /// Returns the fastest members that complete a majority, or an empty list if all members should be queried. All are queried while votes
-    /// are in flight, because a disk write may then delay any member's reply.
+    /// Returns just enough of the fastest members to form a majority with this replica, or an empty list if all members should be queried.
+    /// All are queried while votes are in flight, because a disk write may then delay any member's reply.
     fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
         let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
         let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));

@@ -25,7 +25,7 @@ macro_rules! leadership_signal {
     };
 }
 
-/// The messages between a primary and its subscribers.
+/// The messages between a primary and the secondaries that subscribe to its heartbeats.
 macro_rules! subscriber_message {
     () => {
         Named::Heartbeat(..)
@@ -41,8 +41,8 @@ macro_rules! subscriber_message {
 }
 
 impl Engine {
-    /// Handles queries, and all other messages that need no log, at once. Votes enter the cache, and the remaining
-    /// messages wait in `deferred` [PROTO-48].
+    /// Immediately handles queries and all other messages that do not need the log. Puts votes into the vote cache, and the remaining
+    /// messages into `deferred` [PROTO-48].
     #[inline]
     pub(super) fn receive(&mut self, from: Origin, message: Named, deferred: &mut Vec<(Origin, Named)>) {
         if from.direction != Direction::Outbound {
@@ -71,7 +71,7 @@ impl Engine {
                     self.leadership.note_traffic(header.member);
                 }
             }
-            // The node around the engine handles these messages.
+            // These messages are handled outside the engine, by the node that runs it.
             Named::Summary(..)
             | Named::MemberNote(..)
             | Named::Reminder(..)
@@ -165,7 +165,7 @@ impl Engine {
                 self.admission.note_inquiry_answer(&self.cx, &mut self.out, &response);
             }
             Named::ReconfigurationDecision(header) => self.on_decision(&header, true),
-            // `receive` and `on_message` have handled these, or they are invalid on a packet connection.
+            // These message types were already handled by `receive` or `on_message`, or are invalid on a packet connection.
             Named::Vote(_)
             | Named::StatusQuery(_)
             | Named::FetchVotes(_)
@@ -194,7 +194,8 @@ impl Engine {
             return;
         }
         let sender = vote.header().member;
-        // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its sender does not vote [PROTO-7].
+        // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its sender is not a voting
+        // member [PROTO-7].
         if vote.ballot() == Ballot::EMPTY
             || vote.ballot().member == self.cx.settings.member
             || !self.cx.is_voter(sender)
@@ -207,7 +208,8 @@ impl Engine {
             return;
         }
         self.leadership.heard_vote(&self.cx, vote.ballot());
-        // Limit the cache only if votes have to wait. Otherwise the acceptor drains the cache during this call of the engine.
+        // Limit the size of the vote cache only if votes cannot be processed right away. If they can, the acceptor empties the cache during
+        // this call of the engine.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache_verified(
             &self.cx,
@@ -216,9 +218,9 @@ impl Engine {
         );
     }
 
-    /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a
-    /// vote, so its ballot must be plausible. A message that only reports a position passes with any ballot, because
-    /// a replica that has just started knows no ballot to compare with [HARD-306].
+    /// Returns true if the message may be passed to its handler [PROTO-56]. `sets_ballot` is true if the message asks this replica to
+    /// promise a ballot or to accept a vote. Its ballot must then be plausible. A message that only reports a log position may have any
+    /// ballot, because a replica that has just started knows no ballot to compare with [HARD-306].
     fn verify(&mut self, from: &Origin, header: &Header, sets_ballot: bool) -> bool {
         if header.configuration <= self.membership.defunct() {
             self.membership.answer_defunct(&self.cx, &mut self.out, from);
@@ -246,7 +248,7 @@ impl Engine {
         self.acceptor.check_ballot(&self.cx, &mut self.out, header, sets_ballot)
     }
 
-    /// A replica answers queries in every role, except as a primary that is about to give up leadership [PROTO-48].
+    /// Whether this replica may answer `query`. It answers in every role, except as a primary that is about to step down [PROTO-48].
     fn may_answer(&mut self, query: &Header) -> bool {
         if self.proposer.leaves_soon(&self.cx) {
             return false;
@@ -258,7 +260,8 @@ impl Engine {
         can_encode
     }
 
-    /// Answers with the durable state at once, however slow the disk is [PROTO-48].
+    /// Answers a status query at once. The answer reports only the state that is already durable, so a slow disk does not delay
+    /// it [PROTO-48].
     fn on_status_query(&mut self, from: &Origin, query: &Header) {
         if self.may_answer(query) {
             let status = self.describe(&self.cx.durable_acceptor_state(), query);
@@ -282,9 +285,9 @@ impl Engine {
         }
     }
 
-    /// Replies to an inquiry about this replica's newest vote and promise. The reply includes pending log writes and waits until they are
-    /// durable, because the sender may have acknowledged those votes before losing its disk. On the learn port, the reply covers only the
-    /// durable state and is sent at once.
+    /// Replies to an inquiry about this replica's newest vote and promise. The reply also covers votes that are still being written to the
+    /// log, because the asking member may have acknowledged them before losing its disk. So the reply is sent only once those writes are
+    /// durable. On the learn port, the reply covers only the durable state and is sent at once.
     fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
         if !self.may_answer(query) {
             return;
@@ -318,8 +321,8 @@ impl Engine {
             configuration: state.configuration,
             ..self.cx.own_header(newest.ballot)
         };
-        // Omit the linked ballot if the vote belongs to an earlier configuration. The header encodes the ballot's owner as an index into
-        // the current member list.
+        // Omit the extra ballot of a pipelined vote if the vote belongs to an earlier configuration. The header encodes the ballot's owner
+        // as an index into the current member list, which may no longer contain that member.
         let is_current = state.configuration == self.cx.configuration.number;
         StatusResponse {
             header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
@@ -336,7 +339,8 @@ impl Engine {
         }
     }
 
-    /// Handles a leadership signal. The signal is ignored unless it carries the ballot that this replica has promised.
+    /// Handles a header-only message about leadership, such as `TakeOver`. The message is ignored unless it carries the ballot that this
+    /// replica has promised.
     fn on_signal(&mut self, from: &Origin, signal: &Named) {
         let header = signal.header();
         let is_current =
@@ -363,7 +367,7 @@ impl Engine {
         }
     }
 
-    /// Handles a message between a primary and its subscribers. Messages from other terms are ignored.
+    /// Handles a message between a primary and a secondary that subscribes to its heartbeats. Messages from other terms are ignored.
     fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
         let header = message.header();
         let sender = header.member;
@@ -423,8 +427,8 @@ impl Engine {
     }
 }
 
-/// A peer sends only answers on a connection that this replica opened, and only status queries to the learn port
-/// [PROTO-35] [WIRE-10].
+/// Whether `message` is allowed on the connection on which it arrived. A peer sends only answers on a connection that this replica opened,
+/// and only status queries to the learn port [PROTO-35] [WIRE-10].
 const fn is_acceptable(from: &Origin, message: &Named) -> bool {
     match from.direction {
         Direction::Inbound => true,

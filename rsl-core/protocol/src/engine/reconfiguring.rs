@@ -1,4 +1,4 @@
-//! The procedures that take a replica into another configuration: at bootstrap, after a decided change, or by invitation.
+//! Moves a replica into a new configuration: at bootstrap, after a committed membership change, or when another member invites it to join.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::{Header, Join, Message, Named, Vote};
 
 impl Engine {
-    /// Adopts the first member set if checkpoint 0 is durable. Otherwise drops that set.
+    /// Handles the end of the write of checkpoint 0, which holds the first list of members. Adopts `members` if the checkpoint is durable,
+    /// and otherwise discards the list.
     pub(super) fn on_members_persisted(&mut self, members: Arc<MemberSet>, written: bool) {
         let Some((configuration, first)) =
             self.bootstrap.end_persisting(&self.cx, &mut self.out, members, written)
@@ -31,7 +32,8 @@ impl Engine {
         self.out.apply(Apply::MembersPersisted);
     }
 
-    /// DECIDE: handles a committed membership change. Notifies the other members and switches to the new configuration [PROTO-71].
+    /// Handles a committed membership change: notifies the other members and switches to the new configuration. The specification calls
+    /// this step DECIDE [PROTO-71].
     pub(super) fn decide(&mut self, vote: &Vote, proposal: Proposal) {
         assert!(self.cx.log.all_durable(), "a decided vote is durable here");
         let mut header = self.cx.own_header(vote.ballot());
@@ -42,8 +44,8 @@ impl Engine {
     }
 
     /// Handles a `ReconfigurationDecision`, which says that the accepted membership change is committed [PROTO-143]. A decision with a
-    /// lower ballot is valid too, because it has the same value [HARD-337]. `live` is true for a message, and false for a fetched log
-    /// record.
+    /// lower ballot than the accepted vote is valid too, because both refer to the same change [HARD-337]. `live` is true for a message,
+    /// and false for a fetched log record.
     pub(super) fn on_decision(&mut self, header: &Header, live: bool) {
         let accepted = self.cx.accepted.position();
         if header.decree != accepted.decree || header.ballot > accepted.ballot {
@@ -56,11 +58,11 @@ impl Engine {
             return;
         }
         if live {
-            // The running transfer depends on the old configuration [XFER-21].
+            // Abandon any running fetch from another member, because it depends on the old configuration [XFER-21].
             self.learner.abandon_transfer(&mut self.out);
         }
-        // The decision record names the ballot of the vote that precedes it in the log, because legacy replicas that read this log require
-        // that.
+        // Give the decision record (which commits the membership change) the same ballot as the preceding vote in the log. Legacy replicas
+        // require this when they read the log.
         let version = if header.ballot == accepted.ballot {
             header.version
         } else {
@@ -70,8 +72,8 @@ impl Engine {
         self.log_decision(record, Proposal::default());
     }
 
-    /// LOGD: logs a decision and changes the configuration. Every later message about the state waits until the
-    /// record is durable [PROTO-72].
+    /// LOGD: logs that a membership change is committed, and switches to the new configuration. Every later message about this replica's
+    /// state waits until that log record is durable [PROTO-72].
     fn log_decision(&mut self, header: Header, proposal: Proposal) {
         let vote = self.cx.accepted.clone();
         let Some(members) = vote.reconfiguration().cloned() else { return };
@@ -87,14 +89,14 @@ impl Engine {
         self.change_configuration(next);
     }
 
-    /// NEWCFG: starts to work in another configuration [PROTO-73].
+    /// NEWCFG: switches to the configuration `next` [PROTO-73].
     fn change_configuration(&mut self, next: Configuration) {
         tracing::info!(number = next.number, members = next.members.nodes.len(), "configuration changes");
         self.membership.leave_configuration(&self.cx);
         let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
-        // Start retaining log files for the added members now. They send no status query until they have a checkpoint, which would be too
-        // late.
+        // Start retaining log files for the added members now. Waiting for their first status query would be too late, because they send it
+        // only once they have a checkpoint.
         added
             .into_iter()
             .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
@@ -117,7 +119,7 @@ impl Engine {
         }
     }
 
-    /// INACT: this replica is no longer a member [PROTO-74].
+    /// INACT: makes this replica inactive, because it is no longer a member [PROTO-74].
     pub(super) fn deactivate(&mut self) {
         self.set_role(Role::Inactive);
         self.learner.start_round();
@@ -144,9 +146,9 @@ impl Engine {
         }
     }
 
-    /// Handles a peer's report that a configuration is defunct (retired) [PROTO-155]. A report about the current configuration triggers a
-    /// status round. A report about an earlier configuration needs confirmation by a second member, unless all older configurations are
-    /// already defunct [HARD-307] [HARD-21].
+    /// Handles a peer's report that a configuration is defunct (retired) [PROTO-155]. A report about the current configuration makes this
+    /// replica query the status of the other members. A report about an earlier configuration needs confirmation by a second member, unless
+    /// all older configurations are already defunct [HARD-307] [HARD-21].
     pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
         let number = header.configuration;
         if number <= self.membership.defunct()
@@ -171,8 +173,8 @@ impl Engine {
     }
 
     /// Handles an invitation to a later configuration by catching up from the sender [PROTO-152]. A primary ignores invitations from
-    /// non-members. Other replicas accept them, because the later configuration may include this replica [DEC-17] [HARD-309]. An invitation
-    /// is also ignored if it contradicts the votes of a live primary [HARD-391].
+    /// non-members. A replica in any other role accepts such invitations, because the later configuration may include this
+    /// replica [DEC-17] [HARD-309]. An invitation is also ignored if it contradicts the votes of a live primary [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
@@ -185,8 +187,8 @@ impl Engine {
         }
         let trusted =
             own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
-        // Ignore an inviter for a while after a transfer from it has timed out. Otherwise its invitations might always arrive first, and no
-        // other inviter would be tried [XFER-53].
+        // If a download from a member has timed out, ignore that member's invitations (Join messages) for a while. Otherwise they might
+        // always arrive first, and this replica would never try another member [XFER-53].
         let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
         if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
             return;
@@ -201,14 +203,14 @@ impl Engine {
         }
     }
 
-    /// Returns true if this replica should fetch the inviter's log. Returns false if earlier fetches made no progress and the inviter's
-    /// checkpoint is recent enough to copy instead.
+    /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if earlier fetches made no progress
+    /// and that member's checkpoint is recent enough to copy instead.
     fn may_learn_from(&self, join: &Join) -> bool {
         self.learner.has_log(join.header.member)
             || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
     }
 
-    /// Whether a member learns from the sender of an invitation to a later configuration.
+    /// Whether this member should catch up from the sender of `join`, which is an invitation to a later configuration.
     fn follows_invitation(&mut self, join: &Join) -> bool {
         let member = join.header.member;
         let claim = Claim::Configuration(join.header.configuration);
@@ -222,9 +224,10 @@ impl Engine {
             return false;
         }
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
-        // If the invitation is correct, the current configuration has no votes from decree `first` on [PROTO-23].
+        // If the invitation (the Join message) is correct, the current configuration has no votes at or after decree `first` [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        // With pipelining, compare only committed decrees. A deposed primary may have proposed votes beyond the end of the configuration.
+        // With pipelining, compare only committed decrees. A deposed primary may have proposed votes for decrees after the last decree of
+        // its configuration.
         let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
         let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
         if contradicted {

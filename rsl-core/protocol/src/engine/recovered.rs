@@ -16,7 +16,7 @@ pub struct Restart {
     pub votes: Vec<Vote>,
     /// How far the log once reached, according to the progress file.
     pub progress: Progress,
-    /// The application's state has to be copied from another member first. This holds until the event
+    /// True if the application's state must first be copied from another member. The state counts as missing until the event
     /// [`StateArrived`](super::Event::StateArrived).
     pub lacks_state: bool,
 }
@@ -27,7 +27,7 @@ impl From<Recovered> for Restart {
     }
 }
 
-/// The result of restoring a working directory [STOR-59] [XFER-44].
+/// The state that was recovered from the files in a data directory [STOR-59] [XFER-44].
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// The newest accepted vote. If there is none, this is an empty placeholder that is not in the log. The placeholder has the empty
@@ -37,13 +37,13 @@ pub struct Recovered {
     pub promised: Ballot,
     /// The last executed decree. Without pipelining, either `executed + 1 == accepted.decree()` holds, or both values are 0 [PROTO-25].
     pub executed: Decree,
-    /// The configuration that belongs to the executed state.
+    /// The configuration in effect after the last executed decree.
     pub state_configuration: Configuration,
     /// The configuration whose members vote on the next decrees.
     pub voting_configuration: Configuration,
     /// The newest usable checkpoint.
     pub checkpoint: Option<CheckpointInfo>,
-    /// The highest defunct configuration number (`defunct.txt`).
+    /// The highest configuration number known to be defunct (replaced by a later configuration), as stored in `defunct.txt`.
     pub defunct: u32,
     /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost [HARD-374]. The replica must fetch
     /// that decree again before it votes or starts an election.
@@ -66,7 +66,7 @@ pub struct CheckpointInfo {
 /// A log file that other replicas can learn from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogFileInfo {
-    /// The decree in its file name.
+    /// The decree in the name of the log file.
     pub name: Decree,
     /// The decrees of the file's first and last vote.
     pub votes: Option<(Decree, Decree)>,

@@ -11,17 +11,18 @@ use crate::types::{Decree, MemberId};
 pub enum Report {
     /// The primary steps down, because the vote for this decree timed out waiting for a majority [DEC-2].
     VoteOutstandingTooLong(Decree),
-    /// No majority has answered anything for this long, and the primary steps down.
+    /// The primary steps down, because it has not heard from a majority for this long.
     MajorityLost(Duration),
-    /// The log of the primary has not become durable for this long, and the primary steps down.
+    /// The primary steps down, because it has waited this long for a write to its log to become durable.
     LogHangs(Duration),
     /// Votes have waited for this long and none was chosen, so the primary lets the others elect a successor.
     VotesStall(Duration),
-    /// The primary's execution has made no progress for this long, so the primary lets the others elect a successor.
+    /// The primary has made no progress in applying log entries for this long, so it lets the other members elect a successor.
     ExecutionStalls(Duration),
-    /// Like `ExecutionStalls`, but the cause is that the application saves a checkpoint without a snapshot.
+    /// Like `ExecutionStalls`, but execution is blocked because the application is saving a checkpoint directly from its live state, rather
+    /// than from a snapshot.
     SaveStalls(Duration),
-    /// The primary slows its writes, because no secondary could take over soon.
+    /// The primary throttles writes, because all secondaries are so far behind in applying the log that none could take over quickly.
     NoSuccessorNear,
     /// A vote with a wrong message checksum was dropped [HARD-303].
     BadVoteChecksum(MemberId),
@@ -31,16 +32,16 @@ pub enum Report {
     AbsurdBallot(MemberId),
     /// No higher ballot is left for a candidate to choose [HARD-306].
     BallotsExhausted,
-    /// A message of this member was dropped: the current protocol version cannot encode a member id in the
-    /// answer [HARD-13].
+    /// A message from the given member was dropped, because the answer would contain a member id that the current protocol version cannot
+    /// encode [HARD-13].
     CannotEncode(MemberId),
     /// A ReconfigurationDecision names a vote that changes no configuration [HARD-310].
     BadDecision(MemberId),
     /// RelinquishPrimary was ignored: no other member can take over [HARD-564].
     NoSuccessor,
-    /// The log that this lagging member needs has grown beyond what this replica keeps for it.
+    /// The given member lags so far behind that it needs more of the log than this replica retains for it.
     CannotGain(MemberId),
-    /// This replica needs a newer checkpoint, because it has fetched no log entries after its current checkpoint.
+    /// This replica copies a newer checkpoint, because the other members no longer serve the log that follows its current checkpoint.
     CopiesAgain,
     /// The votes of a majority contradict what this member reports [HARD-391].
     Contradicted {
@@ -59,7 +60,7 @@ pub enum Report {
 }
 
 impl Report {
-    /// The entry of the runbook that says what to do, if the operator can do something.
+    /// Returns a link to the section of `docs/RECOVERY.md` that says what to do, or `None` if the operator can do nothing.
     #[must_use]
     pub const fn entry(&self) -> Option<&'static str> {
         match self {

@@ -7,7 +7,7 @@ use super::prng::Prng;
 use super::window::Window;
 use crate::types::{MemberId, ProtocolVersion};
 
-/// The validated settings of one engine. The engine randomizes them itself where a field says so.
+/// The validated settings of one engine. If a field's description mentions randomization, the engine applies that randomization itself.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Parameters {
@@ -27,7 +27,7 @@ pub struct Parameters {
     pub election_randomize_percent: u32,
     /// The upper bound for the randomization of `election_delay`. Legacy: m_maxElectionRandomizeSec.
     pub max_election_randomize: Duration,
-    /// Period of the status rounds. Legacy: m_initializeRetryIntervalSec.
+    /// The interval between rounds of status queries. Legacy: m_initializeRetryIntervalSec.
     pub initialize_retry_interval: Duration,
     /// The pause before a Prepare is resent to a peer that is not connected. Legacy: m_prepareRetryIntervalSec.
     pub prepare_retry_interval: Duration,
@@ -35,11 +35,11 @@ pub struct Parameters {
     pub vote_retry_interval: Duration,
     /// The pause before a vote or Prepare is resent to a connected peer. Legacy: m_receiveTimeoutSec.
     pub receive_timeout: Duration,
-    /// A vote without majority for this long makes the primary step down. Legacy: m_voteMaxOutstandingIntervalSec.
+    /// The primary steps down if a vote has waited this long for a majority. Legacy: `m_voteMaxOutstandingIntervalSec`.
     pub vote_max_outstanding_interval: Duration,
-    /// Period of a primary's search for a checkpoint to copy. Legacy: m_cPQueryRetryIntervalSec.
+    /// The interval at which a primary looks for a checkpoint to copy. Legacy: m_cPQueryRetryIntervalSec.
     pub checkpoint_query_interval: Duration,
-    /// Period of the invitations to a new configuration. Legacy: m_joinMessagesIntervalSec.
+    /// The interval between invitations to a new configuration. Legacy: m_joinMessagesIntervalSec.
     pub join_messages_interval: Duration,
     /// Time between checkpoints; zero = by log size only. Legacy: m_maxCheckpointIntervalSec.
     pub max_checkpoint_interval: Duration,
@@ -47,21 +47,23 @@ pub struct Parameters {
     pub max_log_len: u64,
     /// The randomization of `max_log_len` in percent, 0..=100. Legacy: m_logLenRandomize.
     pub log_len_randomize_percent: u32,
-    /// Bytes of votes kept while initializing. Legacy: m_maxCacheLengthMB.
+    /// The maximum size, in bytes, of the votes that a replica caches while it is initializing. Legacy: m_maxCacheLengthMB.
     pub max_cache_len: u64,
     /// The largest vote in bytes: the message limit minus the header of a PrepareAccepted, which contains a
     /// vote [HARD-558].
     pub max_vote_len: u64,
-    /// Stand for election although passed decrees wait for execution. Legacy: m_allowPrimaryPromotionWhileCatchingUp.
+    /// Whether this replica may become a candidate while committed decrees are still waiting to be executed. Legacy:
+    /// m_allowPrimaryPromotionWhileCatchingUp.
     pub promote_while_catching_up: bool,
-    /// Accept Bootstrap messages of peers [HARD-308] [DEC-15].
+    /// Whether this replica accepts Bootstrap messages from its peers [HARD-308] [DEC-15].
     pub remote_bootstrap: bool,
     /// Use the flag of SetAcceptMessages instead of asking the application. Legacy: m_useGlobalAcceptMessagesFlag.
     pub use_global_accept_flag: bool,
-    /// How long a primary waits for an answer of a majority, or for its log, before it steps down. By default the election
+    /// How long a primary waits for replies from a majority, or for its own log write, before it steps down. The default is the election
     /// delay. [`Self::vote_max_outstanding_interval`] remains the upper limit [PROTO-109] [HARD-323].
     pub majority_timeout: Option<Duration>,
-    /// A primary that has given up leadership continues as a secondary. By default it stops, as in legacy [HARD-321].
+    /// If true, a primary that gives up leadership continues as a secondary. By default the replica stops instead, as in the legacy
+    /// library [HARD-321].
     pub steps_down_in_place: bool,
     /// Limits the votes in flight.
     pub window: Window,
@@ -69,29 +71,31 @@ pub struct Parameters {
     pub spare_logs: u64,
     /// This replica asks for leadership whenever it has followed another primary for a while.
     pub prefers_to_lead: bool,
-    /// The voting member with the highest hash of its id and address asks for leadership, unless an operator has chosen the primary.
+    /// If true, the voting member whose id and address have the highest hash asks to become primary, unless an operator has chosen the
+    /// primary.
     pub spreads_primaries: bool,
-    /// Elections take milliseconds, and an idle set writes nothing.
+    /// Enables fast failover, with which elections take milliseconds and an idle set writes nothing.
     pub fast_failover: bool,
-    /// A primary whose execution hangs steps down. A primary also slows its writes while every secondary's execution is far behind.
+    /// If true, a primary steps down when it gets stuck applying log entries. It also throttles writes while all secondaries are far behind
+    /// in applying them.
     pub watches_execution: bool,
     /// The length of the leases that this replica grants and asks for.
     pub read_lease: Option<Duration>,
     /// A secondary saves a checkpoint only while no other secondary does.
     pub saves_in_turn: bool,
-    /// A full log file causes a checkpoint only once the log written since the last checkpoint is at least half as large as that
+    /// If true, a full log file triggers a checkpoint only when the log written since the last checkpoint is at least half the size of that
     /// checkpoint.
     pub spaces_checkpoints: bool,
     /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that saved a checkpoint can use it.
     pub stores_state: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
-    /// The capacities of the tables. Only tests change them.
+    /// The capacities of the internal tables and queues. Only tests change them.
     pub limits: Limits,
 }
 
 impl Parameters {
-    /// The parameters of a ported service that changes no setting.
+    /// Returns the default settings of a ported service.
     #[must_use]
     pub const fn new(member: MemberId, learn_port: u16, version: ProtocolVersion) -> Parameters {
         Parameters {
@@ -135,12 +139,13 @@ impl Parameters {
         }
     }
 
-    /// Whether the secondaries save their checkpoints one at a time. With a state on disk they need not, because the checkpoint is quick.
+    /// Whether the secondaries save their checkpoints one at a time. This is unnecessary if the application keeps its state on disk,
+    /// because saving a checkpoint is then quick.
     pub(super) const fn takes_turns_to_save(&self) -> bool {
         self.saves_in_turn && !self.stores_state
     }
 
-    /// The length at which the next log file starts [STOR-24].
+    /// Returns a randomized size limit for a log file. A new file is started at that size [STOR-24].
     pub(super) fn random_log_limit(&self, prng: &mut Prng) -> u64 {
         prng.randomize(self.max_log_len, self.log_len_randomize_percent, self.max_log_len)
     }

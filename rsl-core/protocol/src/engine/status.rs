@@ -1,4 +1,4 @@
-//! The status of an engine, for readers.
+//! Read-only access to the status of an engine.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::right_to_vote::Wait;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
 use crate::wire::{LogRange, Message, Reach};
 
-/// A copy of the engine's state for readers.
+/// A copy of the engine's state, for inspection from outside the engine.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The role.
@@ -31,13 +31,13 @@ pub struct Status {
     pub executed: Decree,
     /// The log and the checkpoint that other replicas can fetch, as StatusResponse reports them.
     pub log_range: LogRange,
-    /// The number of the configuration that votes.
+    /// The number of the configuration whose members vote on the next decrees.
     pub configuration: u32,
-    /// The number of the configuration that belongs to the executed state.
+    /// The number of the configuration in effect after the last executed decree.
     pub state_configuration: u32,
     /// The members of the configuration `state_configuration`.
     pub state_members: Arc<MemberSet>,
-    /// The highest configuration number known to be defunct.
+    /// The highest configuration number known to be defunct (replaced by a later configuration).
     pub defunct: u32,
     /// The log files that other replicas can learn from.
     pub logs: Vec<LogFileInfo>,
@@ -45,7 +45,7 @@ pub struct Status {
     pub save_at: Option<Decree>,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     pub copy_at: Option<Decree>,
-    /// A save is running.
+    /// Whether a checkpoint is being saved.
     pub saving: bool,
     /// The member that owns the ballot of the newest accepted vote, if it is in the configuration [PROTO-126].
     pub current_primary: Option<MemberId>,
@@ -62,7 +62,7 @@ pub struct PeerVote {
     pub at: Instant,
     /// The highest decree that the peer has accepted.
     pub decree: Decree,
-    /// The payload of the peer's newest answer.
+    /// The vote payload in the peer's newest acknowledgement.
     pub payload: u64,
 }
 
@@ -103,7 +103,8 @@ impl Engine {
         self.cx.reach()
     }
 
-    /// Whether the replica has started a log because of damaged files, and still lacks the checkpoint that replaces them.
+    /// Whether the replica has started a new log file because older files are damaged, and still lacks the checkpoint that replaces those
+    /// files.
     #[must_use]
     pub fn is_replacing_files(&self) -> bool {
         self.checkpoints.is_replacing_files(&self.cx)
@@ -121,8 +122,8 @@ impl Engine {
         self.admission.has_founded()
     }
 
-    /// Whether this replica's last election was planned: it followed a handover, a call of the application or a change
-    /// of the members.
+    /// Whether this replica's last election was planned, that is, caused by a handover, a request from the application or a membership
+    /// change.
     #[must_use]
     pub fn is_election_planned(&self) -> bool {
         self.leadership.is_planned()
@@ -140,14 +141,15 @@ impl Engine {
         self.proposer.is_primary()
     }
 
-    /// Whether the set has begun to have several votes in flight.
+    /// Whether the set has switched to pipelining, which allows several votes in flight.
     #[must_use]
     pub fn is_pipelining(&self) -> bool {
         self.cx.accepted.link().is_some()
     }
 
-    /// Returns the data-loss marker, or `None` if no data is missing. When the marker changes, the driver must persist it before performing
-    /// the effects of that call. After a restart, the driver passes it in as [`Recovered::relearn`](super::Recovered::relearn).
+    /// Returns the data-loss marker, or `None` if no data is missing. If a call into the engine changes the marker, the driver must persist
+    /// the marker before it performs that call's effects. After a restart, the driver passes it in as
+    /// [`Recovered::relearn`](super::Recovered::relearn).
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
         self.admission.mark()
@@ -175,7 +177,7 @@ impl Engine {
         }
     }
 
-    /// A copy of the state for readers and tests.
+    /// Returns a copy of the engine's state, for inspection and for tests.
     #[must_use]
     pub fn status(&self) -> Status {
         let owner = self.cx.accepted.ballot().member;
@@ -205,7 +207,7 @@ impl Engine {
         }
     }
 
-    /// Why this replica does not take part at the time `now`. `None` if it does.
+    /// Returns why this replica is not participating in the set at time `now`, or `None` if it is participating.
     #[must_use]
     pub fn unready(&self, now: Instant) -> Option<Unready> {
         if let Some(wait) = self.waits_for() {
@@ -242,15 +244,16 @@ impl Engine {
         Message::inquiry(version, 0)
     }
 
-    /// Returns the messages that let added members vote in the next configuration, even if a failure occurs before it starts. The driver
-    /// sends them to the learn ports. A member gets a message if it has a new data directory and has replied to `question_for_newcomers`.
-    /// Returns `None` until a vote proposed after those replies is committed.
+    /// Returns the messages that let added members vote in the next configuration, even if a failure occurs before that configuration
+    /// begins. The driver sends the messages to those members' learn ports. A member gets a message if it has a new data directory and has
+    /// replied to `question_for_newcomers`. Returns `None` until a vote proposed after those replies is committed.
     #[must_use]
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         self.admission.introductions(&self.cx)
     }
 
-    /// The proposed members that would not take part, as this primary sees it. A member that is missing from `probes` was not queried.
+    /// Returns the proposed members that, in this primary's view, would not participate, each with the reason. A member that is missing
+    /// from `probes` was not queried.
     #[must_use]
     pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let absence = |node: &Node| {

@@ -1,8 +1,7 @@
-//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not answer
-//! `Subscribe`.
+//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not answer `Subscribe`.
 //!
-//! A subscriber gets [heartbeats](super::heartbeats) that need no disk, hears at once what is chosen, takes turns with the others to save
-//! checkpoints, and can [forward](super::forwarding) requests.
+//! A subscriber gets [heartbeats](super::heartbeats) that need no disk write, is told at once which votes are committed, takes turns with
+//! the other secondaries to save checkpoints, and can [forward](super::forwarding) requests.
 
 use std::time::Duration;
 
@@ -15,10 +14,10 @@ use crate::wire::{Heartbeat, Named};
 
 /// The pause after the first request for a subscription. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// After this many unanswered requests, the secondary assumes that its primary does not support subscriptions.
+/// After this many unanswered `Subscribe` requests, the secondary assumes that its primary does not support subscriptions.
 const ATTEMPTS: u32 = 7;
 
-/// A secondary's subscription in one term.
+/// A secondary's subscription to its primary's heartbeats, in one term.
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
     term: Term,
@@ -66,7 +65,7 @@ impl Subscription {
         self.asks_at = cx.now;
     }
 
-    /// How long a secondary waits to hear from its primary before it starts a status round.
+    /// How long a secondary waits to hear from its primary before it queries the status of the other members.
     pub(super) fn silence(&self, cx: &Context) -> Duration {
         match self.last_heartbeat(cx) {
             _ if !cx.settings.fast_failover => cx.election_delay,

@@ -1,4 +1,4 @@
-//! The order of the steps in one call of the engine (a turn), the commands of the application, and when the next turn is due.
+//! Runs the steps of one call of the engine (a turn) in order, handles the application's commands, and computes when the next turn is due.
 
 use super::context::Role;
 use super::core::Engine;
@@ -16,7 +16,8 @@ pub(super) struct Deferred {
     messages: Vec<(Origin, Named)>,
 }
 
-/// Keeps an emptied list for the next call of the engine, which saves an allocation. A list that a burst has made large is dropped instead.
+/// Returns the emptied list for reuse in the next call of the engine, which saves an allocation. A list whose capacity has grown too large
+/// is dropped instead.
 fn kept<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
@@ -29,7 +30,7 @@ fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
 }
 
 impl Engine {
-    /// Handles the events and the due timers (one turn), and adds all its results to `output`. `now` never goes backwards.
+    /// Handles the events and the due timers, and adds all results to `output`. `now` must never go backwards.
     pub fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         let last = self.cx.log.last();
         self.run_turn(now, &mut events, &mut output.effects);
@@ -42,8 +43,8 @@ impl Engine {
         }
     }
 
-    /// A fast path of [`handle`](Self::handle) for events that [concern](Self::concern) only reads. It may be used only before the
-    /// deadline.
+    /// A fast path of [`handle`](Self::handle) for events that [concern](Self::concern) only reads. It may be used only before the time
+    /// that `deadline` returns.
     pub fn handle_reads(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
@@ -80,8 +81,8 @@ impl Engine {
         }
         self.on_traffic();
         self.enter_configuration();
-        // Commands come before anything that can end this replica's term as primary. The application then sees the aborts
-        // of its requests before the notification that it is no longer primary [API-105].
+        // Handle the commands before anything that can end this replica's term as primary. This ensures that the application is told about
+        // its aborted requests before it is told that the replica is no longer primary [API-105].
         for command in deferred.commands.drain(..) {
             self.on_command(command);
         }
@@ -113,8 +114,8 @@ impl Engine {
         self.out.swap(effects);
     }
 
-    /// Handles status queries, completions and link states at once [PROTO-48]. Puts votes into the cache, and the remaining events into
-    /// `deferred`.
+    /// Handles status queries, completed operations and changes of connection state at once [PROTO-48]. Puts votes into the cache, and the
+    /// remaining events into `deferred`.
     pub(super) fn take_event(&mut self, event: Event, deferred: &mut Deferred) {
         match event {
             Event::Read(read) => self.reads.begin(read),
@@ -148,7 +149,7 @@ impl Engine {
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
-            // The events below have effects, and a stopped engine has none.
+            // A stopped engine must produce no effects, so it ignores the events below.
             _ if self.cx.stopped => {}
             Event::Message { from, message } => self.receive(from, message.into(), &mut deferred.messages),
             Event::Command(command) => deferred.commands.push(command),
@@ -160,8 +161,8 @@ impl Engine {
             Event::Refuted(yes) => self.on_refuted(yes),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
-                // A due checkpoint may have been waiting for this append to become durable. Save before the next proposal puts another
-                // record into the log [XFER-34].
+                // A checkpoint that is due may have been waiting for this append to become durable. Request the checkpoint now, before the
+                // next proposal adds another record to the log [XFER-34].
                 self.checkpoints.request_save(
                     &self.cx,
                     &mut self.out,
@@ -189,8 +190,8 @@ impl Engine {
         }
     }
 
-    /// The connection to `member` has ended. Sends again, on the next connection, whatever the member has not answered.
-    /// Of the votes in flight only the newest is resent, and the member fetches the earlier ones.
+    /// Handles a lost connection to `member` by resending, on the next connection, all messages that the member has not answered. Only the
+    /// newest vote in flight is resent, and the member fetches the earlier ones.
     fn send_again(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.moved_at = None;
@@ -294,7 +295,7 @@ impl Engine {
         }
     }
 
-    /// A change of the configuration drops the messages that have not been handled yet [PROTO-52].
+    /// Handles `messages` in order. If the configuration changes, the remaining messages are dropped [PROTO-52].
     fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
         for (from, message) in messages.drain(..) {
@@ -342,7 +343,7 @@ impl Engine {
         self.bootstrap.run_timer(&self.cx, &mut self.out);
     }
 
-    /// The latest time for the next call of the engine, even without input.
+    /// The time by which the driver must call the engine again, even if there is no input.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.cx.stopped {
@@ -352,7 +353,7 @@ impl Engine {
             return Some(self.cx.now);
         }
         let by_role = match self.cx.role {
-            // The cached votes are handled before an election starts.
+            // Set no election deadline, because the cached votes must be handled before an election starts.
             Role::Secondary if self.has_log_backlog() && !self.acceptor.cache().is_empty() => None,
             Role::Secondary => self.leadership.election_deadline(),
             Role::Preparing => self.leadership.candidacy_deadline(),

@@ -15,7 +15,7 @@ pub(super) struct CachedVote {
     pub(super) from: Origin,
     pub(super) at: Instant,
     pub(super) vote: Vote,
-    /// The vote has shown a gap in the log, and has been kept while the replica fetched the missing votes.
+    /// True if the vote revealed a gap in the log, and was kept while the replica fetched the missing votes.
     pub(super) was_kept: bool,
 }
 
@@ -49,8 +49,8 @@ impl VoteCache {
     }
 
     /// Adds a verified vote if it is newer than the last cached vote from the same sender [PROTO-49]. Votes from other senders are not
-    /// compared, so that a rival's higher ballot cannot suppress a vote [HARD-305]. If `waits` is true and the cache is full, the cache is
-    /// cleared first [PROTO-50].
+    /// compared, so that one sender's higher ballot cannot suppress another sender's vote [HARD-305]. If `waits` is true (votes cannot be
+    /// processed right away) and the cache is full, the cache is cleared first [PROTO-50].
     pub(super) fn push(&mut self, cached: CachedVote, waits: bool) {
         let position = cached.vote.position();
         let sender = cached.vote.header().member;
@@ -79,14 +79,15 @@ impl VoteCache {
         std::mem::take(&mut self.votes)
     }
 
-    /// Takes back votes that cannot be accepted yet.
+    /// Returns votes to the cache because they cannot be accepted yet.
     pub(super) fn put_back(&mut self, votes: VecDeque<CachedVote>) {
         assert!(self.votes.is_empty(), "no vote arrives while a batch is handled");
         self.len = votes.iter().map(|cached| cached.vote.encoded().len() as u64).sum();
         self.votes = votes;
     }
 
-    /// Reuses the memory of the handled votes, unless it has grown large. That saves an allocation for each vote.
+    /// Reuses the buffer `emptied`, whose votes have been handled, unless the buffer has grown large. That saves an allocation for each
+    /// vote.
     pub(super) fn reuse(&mut self, emptied: VecDeque<CachedVote>) {
         if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= KEPT_ROOM {
             self.votes = emptied;

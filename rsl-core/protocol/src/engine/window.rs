@@ -19,7 +19,7 @@ use super::context::Context;
 use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::{Link, Vote};
 
-/// How many votes a primary may have in flight, once the set uses linked votes.
+/// How many votes a primary may have in flight, once the set uses pipelining.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The maximum number of votes in flight.
@@ -49,7 +49,7 @@ pub(super) struct LogWindow {
     unpassed: VecDeque<Vote>,
     /// The position of the last re-proposal that was logged for an already committed decree.
     repeated: Option<Position>,
-    /// The last vote that has passed since this replica started, if that vote is linked.
+    /// The last vote that was committed since this replica started. Set only if that vote is pipelined.
     last_passed: Option<Vote>,
 }
 
@@ -74,8 +74,8 @@ impl Newest {
     /// Returns true if this vote equals or supersedes the lost vote at `missing`.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
-        // A linked vote for a later decree may still have a lower ballot than the missing vote, so its ballot has to be
-        // compared too.
+        // With pipelining, a vote for a later decree may still have a lower ballot than the missing vote, so the ballots must be compared
+        // too.
         let is_newer = own.ballot >= missing.ballot;
         (own.decree > missing.decree && (is_newer || !self.is_linked))
             || (own.decree == missing.decree && is_newer)
@@ -97,11 +97,11 @@ impl Newest {
 /// Where a received vote belongs in this replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// The vote comes before the newest vote, or its ballot is below the promise.
+    /// The received vote precedes the newest vote in the log, or its ballot is below the promised ballot.
     Old,
     /// The log holds this vote already.
     Known,
-    /// The vote follows the newest vote, or replaces votes that have not passed.
+    /// The vote follows the newest vote, or replaces uncommitted votes.
     Next,
     /// The log lacks votes that precede this vote.
     Later,
@@ -127,8 +127,8 @@ impl LogWindow {
     pub(super) fn is_ahead(&self, cx: &Context, other: &Newest) -> bool {
         let own = cx.newest();
         if own.is_linked || other.is_linked {
-            // A re-proposal of the last committed decree also counts as being ahead. The members that accepted it would reject this replica
-            // as a candidate until it has that re-proposal too.
+            // The other member also counts as ahead if it holds a newer re-proposal of the last committed decree. Members that accepted the
+            // re-proposal would reject this replica as a candidate until this replica holds it too.
             let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
             other.position.decree >= first && own.is_behind(other)
         } else {
@@ -184,13 +184,13 @@ impl LogWindow {
         self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
-    /// Returns the ballot under which the last committed decree was logged again after its commit, if it was. Recovery cannot tell that the
-    /// decree was already committed, so it would reject a following vote with a lower ballot [V7-21].
+    /// If the last committed decree was logged again after its commit, returns the ballot of that repeated vote. Recovery cannot tell that
+    /// the decree was already committed, so it would reject a following vote with a lower ballot [V7-21].
     pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
         self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
-    /// Updates the window before a linked vote is accepted at position `vote`. Moves the current newest vote into the window if it is
+    /// Updates the window before a pipelined vote is accepted at position `vote`. Moves the current newest vote into the window if it is
     /// uncommitted, and drops the votes that the new vote replaces.
     pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
@@ -219,8 +219,8 @@ impl LogWindow {
         self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }
 
-    /// The link for this primary's next vote, which names the newest vote. `None` while the set does not use linked
-    /// votes.
+    /// Returns the `Link` with which this primary's next vote refers to its predecessor, the current newest vote. Returns `None` while the
+    /// set does not use pipelining.
     pub(super) fn next_link(&self, cx: &Context) -> Option<Link> {
         if cx.accepted.link().is_some() {
             return Some(Link::to(&cx.accepted));

@@ -13,7 +13,7 @@ const MAX_BLOCK_SIZE: u32 = 67_108_864;
 pub struct BodyLayout {
     /// The offset of the body in the file.
     start: u64,
-    /// The size of a block; 0 for a raw body.
+    /// The size of a block, or 0 if the body is not divided into blocks.
     block: u64,
 }
 
@@ -28,7 +28,7 @@ pub struct Block {
     pub length: u64,
 }
 
-/// Why a body cannot have this block size or file size.
+/// Why the block size or file size of a checkpoint is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BodyError {
@@ -44,7 +44,8 @@ pub enum BodyError {
 }
 
 impl BodyLayout {
-    /// A body that starts at `start`, in blocks of `block_size` bytes; 0 for a raw body.
+    /// Creates the layout of a body that starts at offset `start` and has blocks of `block_size` bytes. A `block_size` of 0 means that the
+    /// body is not divided into blocks.
     ///
     /// # Errors
     /// If the block size is invalid.

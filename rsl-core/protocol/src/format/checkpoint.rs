@@ -1,4 +1,4 @@
-//! Checkpoint headers, versions 1 to 6: bytes <-> [`CheckpointHeader`].
+//! Encodes and decodes a [`CheckpointHeader`], in versions 1 to 6.
 
 use std::sync::Arc;
 
@@ -21,16 +21,15 @@ pub struct CheckpointHeader {
     pub member: MemberId,
     /// The checkpoint holds the state after this decree.
     pub executed: Decree,
-    /// The highest ballot that the writer had promised or accepted. In versions 1 and 2, the ballot of the next
-    /// vote [STOR-38].
+    /// The highest ballot that the writer had promised or accepted. In versions 1 and 2, this is the ballot of `next_vote` [STOR-38].
     pub promised: Ballot,
-    /// The configuration that belongs to the state. Versions 1 and 2 do not contain it.
+    /// The configuration in effect for the saved state. Headers of versions 1 and 2 do not contain it.
     pub configuration: Option<Configuration>,
     /// Whether the file contains application state. Always true below version 4.
     pub state_saved: bool,
-    /// The size of the whole file in bytes. 0 below version 4, which does not record it.
+    /// The size of the whole file in bytes. It is 0 for versions before 4, which do not record the size.
     pub size: u64,
-    /// The size of the blocks in the body; 0 for a raw body.
+    /// The size of the blocks in the checkpoint's body, or 0 if the body is not divided into blocks.
     pub block_size: u32,
     /// The log entry for the first decree after the checkpoint, in its original protocol version.
     pub next_vote: Vote,
@@ -51,13 +50,13 @@ pub enum HeaderError {
     /// The header length is 0, not a multiple of 512, or above the limit [HARD-38].
     #[error("bad header length {0}")]
     Length(u64),
-    /// A field does not decode.
+    /// A field cannot be decoded.
     #[error("the header does not decode: {0}")]
     Decode(#[from] DecodeError),
-    /// The next vote's checksum is wrong [STOR-36].
+    /// The checksum of the header's `next_vote` is wrong [STOR-36].
     #[error("the next vote's checksum is wrong")]
     NextVote,
-    /// The highest promised ballot is below that of the next vote [STOR-37].
+    /// The header's promised ballot is below the ballot of its `next_vote` [STOR-37].
     #[error("the highest ballot is below the next vote's")]
     LowPromise,
     /// The block size is invalid [HARD-54].
@@ -69,10 +68,11 @@ pub enum HeaderError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HeaderEncodeError {
-    /// The version cannot encode a field.
+    /// A field cannot be encoded in the header's protocol version.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// In versions 1 and 2, the vote after the checkpoint serves as the header, so that vote must not have a later version [HARD-42].
+    /// The vote has a newer protocol version than the checkpoint. Versions 1 and 2 forbid this, because they use the vote for the next
+    /// decree as the checkpoint's header [HARD-42].
     #[error("a version {header} checkpoint cannot carry a version {vote} vote")]
     VoteTooNew {
         /// The version of the header.
@@ -80,12 +80,12 @@ pub enum HeaderEncodeError {
         /// The version of the vote.
         vote: ProtocolVersion,
     },
-    /// From version 3 on the configuration is part of the header.
+    /// The header lacks a configuration, which is required from version 3 on.
     #[error("a version {0} checkpoint needs a configuration")]
     NoConfiguration(ProtocolVersion),
 }
 
-/// The size of the fields after the member set from version 4 on: state flag, file size and block size.
+/// The size of the fields that version 4 adds after the member set: `state_saved`, the file size and the block size.
 const V4_FIELDS: u64 = 1 + 8 + 4;
 
 impl CheckpointHeader {
@@ -102,8 +102,8 @@ impl CheckpointHeader {
         if version.has_string_ids() { BLOCK_SIZE } else { 0 }
     }
 
-    /// The length of the header, from the first page of the file [STOR-35]. `cap` limits what a peer may
-    /// announce; for a local file it is the size of the file [HARD-38].
+    /// Reads the length of the header from the first page of the file [STOR-35]. `cap` is the largest length to accept, which limits what a
+    /// peer can declare. For a local file, pass the size of the file [HARD-38].
     ///
     /// # Errors
     /// If the page is incomplete or does not start a checkpoint.
@@ -128,8 +128,8 @@ impl CheckpointHeader {
         Ok(length)
     }
 
-    /// Decodes a header from all its bytes; [`length_from`](Self::length_from) returns their number. Undefined
-    /// bytes at the end and after ids are ignored [STOR-34].
+    /// Decodes a header. `bytes` must contain the whole header, whose length [`length_from`](Self::length_from) returns. Unused bytes at
+    /// the end of the header and after ids are ignored [STOR-34].
     ///
     /// # Errors
     /// If the header is invalid [STOR-37].
@@ -196,7 +196,7 @@ impl CheckpointHeader {
         round_to_page(vote + self.fields_len())
     }
 
-    /// The size of all fields before the next vote.
+    /// The size of all header fields that precede `next_vote`.
     fn fields_len(&self) -> u64 {
         let Some(configuration) = self.configuration.as_ref().filter(|_| self.version.has_configuration())
         else {
@@ -216,8 +216,8 @@ impl CheckpointHeader {
         BodyLayout::new(self.encoded_len(), self.block_size)
     }
 
-    /// Raises the promised ballot of a copied checkpoint to that of this replica [STOR-53]. Versions 1 and 2
-    /// have no field for it and remain as they are [HARD-41].
+    /// Raises the promised ballot of a copied checkpoint to that of this replica [STOR-53]. Headers of versions 1 and 2 have no field for
+    /// that ballot, and are left unchanged [HARD-41].
     pub fn raise_promised(&mut self, promised: Ballot) {
         if self.version.has_configuration() {
             self.promised = self.promised.max(promised);
@@ -270,7 +270,7 @@ impl CheckpointHeader {
     }
 }
 
-/// The vote at the start of `bytes`, verified [STOR-36].
+/// Decodes the vote at the start of `bytes`, and verifies its checksum [STOR-36].
 fn next_vote(bytes: &Bytes) -> Result<Vote, HeaderError> {
     let raw = RawHeader::decode(bytes)?;
     if raw.id != crate::wire::MessageId::Vote as u16 {

@@ -27,7 +27,7 @@ pub struct JournalEntry {
     pub key: JournalKey,
     /// The decree in the name of the log file.
     pub log: Decree,
-    /// The offset of the bytes in the log file.
+    /// The offset in the log file at which `bytes` was written.
     pub offset: u64,
     /// The bytes, which are whole records. An entry without bytes means that the replica has stopped cleanly.
     pub bytes: Bytes,
@@ -39,22 +39,22 @@ pub const fn journal_id(number: u64) -> u64 {
     number >> 32
 }
 
-/// Metadata about a journal file and its neighbours, with which recovery detects a missing or shortened file. It is stored as an entry
-/// without bytes. Earlier releases read such an entry as the clean stop of an unknown replica.
+/// Metadata about a journal file and its neighbours, which recovery uses to detect a missing or truncated file. The metadata is stored as a
+/// journal entry with empty `bytes`. Earlier releases interpret such an entry as the clean shutdown of an unknown replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
     /// This file has at least this many bytes.
     Size(u64),
     /// This file continues the journal file `number`, whose blocks end at offset `end`.
     Follows {
-        /// The earlier file.
+        /// The number of the earlier journal file.
         number: u64,
         /// The offset at which the blocks of the earlier file end.
         end: u64,
     },
-    /// All logs that have records in the journal file with this number are synced.
+    /// Every log with records in the given journal file has been synced. The value is the number of that journal file.
     Released(u64),
-    /// A newer file exists.
+    /// A newer journal file exists.
     Continued,
 }
 
@@ -76,7 +76,7 @@ impl FileNote {
     }
 }
 
-/// A block under construction. It keeps its memory for the next block.
+/// A journal block that is being built. The buffer is reused for the next block.
 #[derive(Debug)]
 pub struct JournalBlock(Vec<u8>);
 

@@ -11,7 +11,7 @@ use crate::wire::{DecodeError, EncodeError, Header, Message, MessageId, Prepare,
 /// device is [STOR-9].
 pub const PAGE: u64 = 512;
 
-/// `length` rounded up to whole pages, in 64 bits [HARD-37] [HARD-360].
+/// Rounds `length` up to a multiple of the page size, using 64-bit arithmetic [HARD-37] [HARD-360].
 #[must_use]
 pub const fn round_to_page(length: u64) -> u64 {
     length.div_ceil(PAGE).saturating_mul(PAGE)
@@ -24,7 +24,7 @@ pub enum Record {
     Vote(Vote),
     /// A promised ballot.
     Prepare(Prepare),
-    /// The decision that a vote for another member set is chosen.
+    /// A record which says that a membership change is committed.
     Decision(Header),
 }
 
@@ -35,15 +35,15 @@ pub enum RecordError {
     /// The bytes do not start with a message header.
     #[error("no message header: {0}")]
     Header(DecodeError),
-    /// This message never appears in a log [STOR-11].
+    /// The message is of a type that never appears in a log [STOR-11].
     #[error("message id {0} is none of a log record")]
     NotLogged(u16),
-    /// The bytes end inside the record.
+    /// The input ends before the record is complete.
     #[error("the record has {length} bytes, {present} are there")]
     Incomplete {
         /// The record's length field.
         length: u32,
-        /// The number of bytes.
+        /// The number of bytes that are available.
         present: u64,
     },
     /// The message checksum does not match [STOR-12].
@@ -150,8 +150,8 @@ impl Record {
         Record::decode_from(bytes, Source::Peer)
     }
 
-    /// As [`Record::decode`], for a record of the replica's own log: the cookie of a member set may have any length
-    /// [HARD-511].
+    /// Like [`Record::decode`], but for a record from the replica's own log, in which a configuration cookie may have any
+    /// length [HARD-511].
     ///
     /// # Errors
     /// As [`Record::decode`].
@@ -191,16 +191,17 @@ impl Record {
 /// The kind of a record, from its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordId {
-    /// Message id 1.
+    /// A Vote record, which stores a log entry. Its message id is 1.
     Vote,
-    /// Message id 3.
+    /// A Prepare record, which stores a promise. Its message id is 3.
     Prepare,
-    /// Message id 10.
+    /// A ReconfigurationDecision record, which marks a membership change as committed. Its message id is 10.
     Decision,
 }
 
-/// Reads the header of the record at the start of `bytes`, which need not contain the rest. Logs and learn
-/// streams are read in this way: one page first, then the length field rounded up by [`round_to_page`].
+/// Reads the header of the record at the start of `bytes`, which need not contain the whole record. Readers of logs and catch-up streams
+/// first read one page and call this function. The header's length field, rounded up by [`round_to_page`], then gives the size of the whole
+/// record.
 ///
 /// # Errors
 /// [`RecordError::Header`] and [`RecordError::NotLogged`].

@@ -1,5 +1,5 @@
-//! The files with which an operator repairs the application of a `Replicated`: how far the application has executed,
-//! and what the replica has to do about its state. Legacy directories do not have these files.
+//! The files with which an operator repairs the application of a `Replicated`. `execution.txt` records how far the application has executed
+//! the log. `repairs.dat` records orders to skip a command or to copy another member's state. Legacy directories do not have these files.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use crate::types::{CommandPosition, Decree, MemberId, ProtocolVersion};
 use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum};
 
-/// The file with the [`Repairs`].
+/// The file that stores the [`Repairs`] that operators have ordered.
 pub const REPAIRS_FILE: &str = "repairs.dat";
-/// The text file with the [`ExecutionNote`].
+/// The text file that records how far the application has executed the log. See [`ExecutionNote`].
 pub const EXECUTION_FILE: &str = "execution.txt";
-/// How many of the newest skipped commands the file keeps. The application's state remembers all commands that it has
-/// skipped.
+/// The maximum number of skipped commands that `repairs.dat` lists. The file keeps the newest ones. The application's state remembers all
+/// skipped commands.
 pub const MAX_SKIPS: usize = 32;
 
 const MAGIC: &[u8; 8] = b"RSLREPR1";
@@ -24,25 +24,26 @@ const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Repair {
-    /// Copy the state of this member.
+    /// Copy the application's state from the given member.
     TakeState(MemberId),
-    /// Skip a command as soon as all members wait to skip it. If a member has applied the command, copy that member's
-    /// state instead.
+    /// Skip a command as soon as all members have agreed to skip it. If a member has already applied the command, copy that member's state
+    /// instead.
     Skip {
-        /// The command.
+        /// The position of the command to skip.
         position: CommandPosition,
-        /// The members that need not agree to the skip while they are down. They have not reached the command, or no longer exist.
+        /// The members that, while they are down, need not agree to skip the command. They have not reached the command, or no longer
+        /// exist.
         without: Vec<MemberId>,
     },
 }
 
-/// What operators have ordered for a directory.
+/// The repairs of the application's state that operators have ordered for one member directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repairs {
     /// The commands that the members have agreed to skip, in ascending order.
     pub skips: Vec<CommandPosition>,
-    /// The repair that has been ordered and is not yet done.
+    /// The repair that has been requested but not yet completed.
     pub pending: Option<Repair>,
 }
 
@@ -56,8 +57,8 @@ impl Repairs {
         std::mem::replace(&mut self.skips, all) != self.skips
     }
 
-    /// The repairs for a new set that keeps the commands before `end`. Later skips are dropped, because the new set's
-    /// own commands will reuse those positions.
+    /// Returns the `Repairs` for a new set that keeps the commands before `end`. Orders to skip commands from `end` on are dropped, because
+    /// the new set's own commands will reuse those positions.
     #[must_use]
     pub fn before(&self, end: CommandPosition) -> Repairs {
         Repairs { skips: self.skips.iter().copied().filter(|skip| *skip < end).collect(), pending: None }
@@ -90,7 +91,7 @@ impl Repairs {
         out.freeze()
     }
 
-    /// Decodes the file. `None` if it is damaged, or of a later release.
+    /// Decodes the file. Returns `None` if the file is damaged or has the format of a later release.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Repairs> {
         let (fields, sum) = bytes.split_last_chunk::<8>()?;
@@ -136,7 +137,7 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Returns true if the command at `position` may have caused this work to remain unfinished.
+    /// Returns true if the command at `position` may be the reason why the application did not finish applying this command or batch.
     #[must_use]
     pub fn covers(self, position: CommandPosition) -> bool {
         self.decree == position.decree && self.index.is_none_or(|index| index == position.index)
@@ -149,11 +150,11 @@ impl Unfinished {
 pub struct ExecutionNote {
     /// A decree that the application has applied completely, before or after the last restart.
     pub applied: Decree,
-    /// The replica is executing its log at startup, or the process ended during that execution.
+    /// True while the replica replays its log at startup. It remains true if the process ends during the replay.
     pub is_starting: bool,
-    /// The command or batch that the application began to apply last, if it did not finish.
+    /// The last command or batch that the application started to apply. `None` if the application finished applying it.
     pub unfinished: Option<Unfinished>,
-    /// The error message, if the application failed while it applied the work in `unfinished`.
+    /// The error message, if the application failed while it applied the command or batch in `unfinished`.
     pub why: String,
 }
 

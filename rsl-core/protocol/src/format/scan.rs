@@ -1,4 +1,4 @@
-//! Reads a log file record by record, and tells an incomplete write at its end from damage [STOR-29] [STOR-30].
+//! Reads a log file record by record, and distinguishes an incomplete write at the end of the file from corruption [STOR-29] [STOR-30].
 
 use std::io;
 
@@ -40,18 +40,18 @@ impl ReadAt for [u8] {
 pub enum Tail {
     /// The file ends directly after the last record.
     Clean,
-    /// Zeroes up to the end of the file, at least one page.
+    /// The rest of the file is all zeroes, and is at least one page long.
     Zeros,
-    /// 1 to 511 bytes. A legacy replica crashes on them [HARD-33].
+    /// Between 1 and 511 bytes, less than a page, follow the last record. A legacy replica crashes on such a log [HARD-33].
     PartialPage {
-        /// The number of bytes.
+        /// The number of bytes after the last valid record.
         length: u64,
     },
     /// A write was interrupted, so the file ends inside a record. In a file that was preallocated with zeroes, this also covers a damaged
     /// record that contains a page of zeroes.
     Torn(TailRecord),
-    /// The first page is zero and other bytes follow, because a write was interrupted. This occurs only in a log file that was filled with
-    /// zeroes in advance.
+    /// A write was interrupted, so the page after the last valid record is all zeroes, but other data follows that page. This occurs only
+    /// in a log file that was filled with zeroes in advance.
     Headless,
     /// A complete record with a wrong checksum, followed only by zeroes. Either a write was interrupted, or an
     /// acknowledged record is damaged [HARD-34].
@@ -69,7 +69,7 @@ pub struct TailRecord {
     pub length: u32,
 }
 
-/// The end of a log without damage.
+/// Describes how an undamaged log ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     /// The end of the last valid record. The next append starts there.
@@ -94,7 +94,7 @@ pub struct LogFault {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FaultReason {
-    /// These bytes are not a record, and other bytes follow.
+    /// The bytes at this offset are not a valid record, and more data follows them.
     #[error(transparent)]
     Record(RecordError),
     /// The device failed.
@@ -102,7 +102,7 @@ pub enum FaultReason {
     Io(#[source] io::Error),
 }
 
-/// The result of one step through a log.
+/// The result of one step of scanning a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// A record.
@@ -135,16 +135,16 @@ pub struct LogScanner<'a, S: ?Sized> {
 }
 
 impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
-    /// Starts at the beginning of a log, and notes its size.
+    /// Creates a scanner at the beginning of a log, and reads the size of the log.
     ///
     /// # Errors
-    /// If the device does not return the size.
+    /// If the size cannot be read.
     pub fn new(source: &'a S) -> io::Result<LogScanner<'a, S>> {
         let size = source.size()?;
         Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: None })
     }
 
-    /// Starts at `offset`, which must be the start of a record, and stops at `end`.
+    /// Creates a scanner that starts at `offset` and stops at `end`. `offset` must be the start of a log record.
     #[must_use]
     pub const fn within(source: &'a S, offset: u64, end: u64) -> LogScanner<'a, S> {
         LogScanner {
@@ -158,8 +158,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     }
 
     /// Sets whether the log file was filled with zeroes in advance. If so, any pages of the last record may be missing after an interrupted
-    /// write, even the first page. Without this call, a scan of a whole log assumes such a file once it has read a linked (pipelined) vote
-    /// [DEC-20].
+    /// write, even the first page. By default, a scan of a whole log assumes a zero-filled file once it has read a linked (pipelined)
+    /// vote [DEC-20].
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
         self.over_zeroes = Some(yes);
@@ -294,7 +294,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         Ok(Bytes::copy_from_slice(&self.window[..wanted]))
     }
 
-    /// Whether only zeroes follow, or nothing.
+    /// Whether the log holds only zeroes from `offset` on. Also true if the log ends at `offset`.
     fn is_zero_from(&self, mut offset: u64) -> io::Result<bool> {
         let mut buffer = vec![0; WINDOW];
         while offset < self.size {

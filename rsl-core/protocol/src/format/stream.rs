@@ -1,5 +1,5 @@
-//! Reads the records of a FetchVotes transfer. The rules are stricter than for a log on disk [WIRE-39]
-//! [XFER-22].
+//! Reads the log records that a member sends in answer to a `FetchVotes` request. The rules are stricter than for a log on
+//! disk [WIRE-39] [XFER-22].
 
 use std::io::{self, Read};
 
@@ -25,7 +25,7 @@ pub enum StreamError {
     TooLong(u32),
 }
 
-/// Reads the records of a transfer. The buffer grows with the received bytes, up to the limit.
+/// Reads the log records that another member sends. The buffer grows as bytes arrive, up to the maximum record size.
 #[derive(Debug)]
 pub struct RecordStream<R> {
     reader: R,
@@ -38,8 +38,8 @@ pub struct RecordStream<R> {
 }
 
 impl<R: Read> RecordStream<R> {
-    /// Reads records of at most `cap` bytes from `reader`. The limit should be well above the message limit,
-    /// because legacy logs can contain larger votes [HARD-360] [HARD-558].
+    /// Creates a stream that reads log records of at most `cap` bytes from `reader`. `cap` should be well above the message limit, because
+    /// legacy logs can contain larger votes [HARD-360] [HARD-558].
     pub const fn new(reader: R, cap: u64) -> RecordStream<R> {
         RecordStream { reader, cap, offset: 0, ended: false }
     }
@@ -50,10 +50,10 @@ impl<R: Read> RecordStream<R> {
         self.offset
     }
 
-    /// The next record; `None` at the end of the stream and after an error.
+    /// Returns the next log record, or `None` at the end of the stream and after an error.
     ///
     /// # Errors
-    /// If the stream fails or contains something else. The transfer has failed then.
+    /// If reading fails, or the stream contains anything but a valid record. Any error ends the transfer.
     pub fn next_record(&mut self) -> Result<Option<Record>, StreamError> {
         if self.ended {
             return Ok(None);

@@ -64,8 +64,8 @@ impl Position {
             || (self.decree == reference.decree && self.ballot > reference.ballot)
     }
 
-    /// Whether this position may follow `reference` in a log: the same decree under the same or a higher
-    /// ballot, or the next decree under the same ballot. Includes [`is_same`](Self::is_same).
+    /// Whether this position may follow `reference` in a log: the same decree under the same or a higher ballot, or the next decree under
+    /// the same ballot. The result is true whenever [`is_same`](Self::is_same) is true.
     #[must_use]
     pub fn is_next(&self, reference: &Position) -> bool {
         (self.decree == reference.decree && self.ballot >= reference.ballot)

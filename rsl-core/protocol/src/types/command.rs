@@ -11,7 +11,7 @@ use super::Decree;
 pub struct CommandPosition {
     /// The decree of the log entry that contains the command.
     pub decree: Decree,
-    /// The index of the command in that batch.
+    /// The index of the command within its log entry.
     pub index: u32,
 }
 
@@ -22,7 +22,7 @@ impl CommandPosition {
         CommandPosition { index: self.index.saturating_add(1), ..self }
     }
 
-    /// The first position after a decree.
+    /// The position of the first command in the log entry after `decree`.
     #[must_use]
     pub const fn after(decree: Decree) -> CommandPosition {
         CommandPosition { decree: decree.next(), index: 0 }

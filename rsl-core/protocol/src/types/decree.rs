@@ -22,7 +22,7 @@ impl Decree {
         Decree(self.0.saturating_sub(1))
     }
 
-    /// Whether `self` is exactly one above `other`. False at the end of the number range.
+    /// Whether `self` is exactly one above `other`. False if `other` is the highest possible decree.
     #[must_use]
     pub const fn follows(self, other: Decree) -> bool {
         match other.0.checked_add(1) {

@@ -55,13 +55,12 @@ identifier! {
     SetId
 }
 identifier! {
-    /// The identity of a data directory. It is drawn when the directory is first used. A copy of the directory
-    /// has the same one.
+    /// The id of a data directory. It is chosen at random when the directory is first used. A copy of the directory has the same id.
     DirectoryId
 }
 
 impl SetId {
-    /// Derives an identity from two checksums. Machines with the same checksums get the same identity.
+    /// Derives an identity from two checksums. The same checksums give the same identity on every host.
     #[must_use]
     pub const fn derived(first: u64, second: u64) -> SetId {
         SetId(((first as u128) << 64 | second as u128 | 1).to_be_bytes())
@@ -75,10 +74,10 @@ impl SetId {
     }
 }
 
-/// Where a recovered history has forked from an earlier history.
+/// The point at which the history of a recovered set branches off from the history of the original set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fork {
-    /// The earlier history.
+    /// The identity of the set from whose history this history has forked.
     pub parent: SetId,
     /// The last decree that the two histories have in common.
     pub decree: Decree,
@@ -96,17 +95,18 @@ pub struct SetProposal {
     pub ballot: Ballot,
     /// The proposed identity.
     pub set: SetId,
-    /// Whether this replica has accepted the proposal. If not, the replica has only heard of the proposal, and does not count towards its
-    /// majority.
+    /// Whether this replica has accepted the proposal. If not, the replica has only heard of the proposal, and does not count towards the
+    /// majority that the proposal needs.
     pub accepted: bool,
 }
 
 /// What a replica knows about the identity of its set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetClaim {
-    /// The identity, if it is settled. After that it never changes.
+    /// The identity of the set, once the members have agreed on it. From then on it never changes.
     pub settled: Option<SetId>,
-    /// The accepted proposal with the highest ballot. If this replica has accepted none, this is the highest proposal that it has seen.
+    /// The proposed identity with the highest ballot that this replica has accepted. If the replica has accepted no proposal, this is the
+    /// highest proposal that it has seen.
     pub proposal: Option<SetProposal>,
 }
 

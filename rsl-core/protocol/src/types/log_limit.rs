@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct LogLimit<K = ()> {
     entries: BTreeMap<K, Entry>,
-    /// The number of lines left out for keys that are not tracked.
+    /// The number of log lines that were suppressed for keys that did not fit into the table, or have been removed from it.
     others: u64,
 }
 
@@ -34,7 +34,8 @@ impl<K> Default for LogLimit<K> {
 }
 
 impl<K: Ord> LogLimit<K> {
-    /// Whether to log for `key` at this time. `Some` contains the number of lines left out since the last one.
+    /// Decides whether a line for `key` may be logged now. If so, returns the number of lines that were suppressed since the last logged
+    /// line.
     pub fn allows(&mut self, now: Instant, key: K) -> Option<u64> {
         if let Some(entry) = self.entries.get_mut(&key) {
             if now.since(entry.at) < INTERVAL {

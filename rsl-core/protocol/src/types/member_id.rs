@@ -22,7 +22,7 @@ pub enum MemberIdError {
     /// More than [`MAX_MEMBER_ID`] bytes [HARD-29].
     #[error("member id is longer than {MAX_MEMBER_ID} bytes")]
     TooLong,
-    /// A NUL inside.
+    /// The id contains a NUL byte.
     #[error("member id contains a NUL byte")]
     ContainsNul,
 }
@@ -99,7 +99,7 @@ impl MemberId {
     }
 }
 
-/// C's `strtoull(s, .., 0)` over the whole string [WIRE-63].
+/// Parses all of `text` as a number, like C's `strtoull` with base 0 [WIRE-63].
 fn parse_c_number(text: &[u8]) -> Option<u64> {
     let start = text.iter().position(|b| !matches!(b, b' ' | b'\t'..=b'\r'))?;
     let text = &text[start..];

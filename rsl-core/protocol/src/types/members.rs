@@ -13,7 +13,8 @@ pub const MAX_HOST_NAME: usize = 255;
 /// Longest cookie of a member set in bytes [WIRE-72].
 pub const MAX_MEMBER_SET_COOKIE: usize = 8192;
 
-/// The suffix of a host name that marks a member as non-voting. It is text, so that every format and every language carries it.
+/// The suffix of a host name that marks a member as non-voting. Because the mark is part of the name, it passes through every format and
+/// every language binding.
 pub const NON_VOTING: &str = "#non-voting";
 
 /// A member and its addresses.
@@ -23,13 +24,14 @@ pub struct Node {
     pub id: MemberId,
     /// Its IPv4 address. 0.0.0.0 if the host name has to be resolved [WIRE-4].
     pub ip: Ipv4Addr,
-    /// Port of the packet service.
+    /// The packet port, which carries the consensus messages.
     pub rsl_port: u16,
     /// Port of the learn service, which serves logs and checkpoints. 0 stands for `rsl_port + 1` [WIRE-1].
     pub learn_port: u16,
     /// Port of the application. Up to version 3, messages carry it instead of the learn port [WIRE-70].
     pub app_port: u16,
-    /// Host name, at most 255 bytes, any bytes but no terminator. It may be an IPv6 address, and may end in [`NON_VOTING`].
+    /// The host name: up to 255 arbitrary bytes, stored without a terminating NUL. It may be an IPv6 address, and may end in
+    /// [`NON_VOTING`].
     pub host_name: Bytes,
 }
 
@@ -71,9 +73,9 @@ impl Node {
 /// The members of a configuration, with the application's cookie [WIRE-70].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberSet {
-    /// The members, in the order of the application.
+    /// The members, in the order in which the application listed them.
     pub nodes: Vec<Node>,
-    /// The application's bytes, at most 8192 [WIRE-72].
+    /// The application's configuration cookie, at most 8192 bytes long [WIRE-72].
     pub cookie: Bytes,
 }
 
@@ -93,10 +95,10 @@ pub enum MemberSetError {
     /// An empty id.
     #[error("a member has an empty id")]
     EmptyId,
-    /// RSL port 0.
+    /// The member's packet port is 0.
     #[error("member {0} has RSL port 0")]
     ZeroPort(MemberId),
-    /// Versions 1 to 3 can only encode positive decimal numbers [WIRE-65] [HARD-302].
+    /// A member id is not a positive decimal number, so versions 1 to 3 cannot encode it [WIRE-65] [HARD-302].
     #[error(
         "member id {id} cannot be used with protocol version {version}: it is not a plain decimal number"
     )]

@@ -1,4 +1,5 @@
-//! Counts the rare branches of the engine and the replay, so that a simulation can name those that it never reaches.
+//! Counts how often rare code paths run in the engine and in the replay of the log, so that a simulation can report the paths that it never
+//! reaches.
 
 use std::cell::Cell;
 
@@ -19,25 +20,25 @@ macro_rules! branches {
 }
 
 branches! {
-    /// A new member may vote, because the primary saw its process running before it was added.
+    /// A new member may vote, because the primary saw that member's process running before adding the member to the set.
     AdmittedAsKnown,
     /// A replica that may have lost data votes again, because all other members have answered.
     Returned,
-    /// A replica's damaged log is complete again, because the replica has caught up to the last vote that it held.
+    /// A replica's damaged log is complete again, because the replica has caught up to the last vote that it held before the damage.
     RelearnedAll,
     /// A new set or configuration starts after all its members have answered.
     BeganWithAll,
-    /// A set begins with a majority of its founders.
+    /// A new set starts although only a majority of its founders has answered.
     BeganWithMajority,
     /// A replica votes because an operator vouches for it.
     Vouched,
-    /// A replica does not found a set, because a member of another set has contacted it.
+    /// A replica does not start a new set, because a member of another set has contacted it.
     FoundingRefused,
     /// A replica that may have lost data does not vote yet, because too many other members may have lost data too.
     TooFewSound,
     /// A replica that may have lost data waits until a change of members is decided.
     AwaitedChange,
-    /// A replica repeats its inquiries, because the replies may predate another member's data loss.
+    /// A replica that may have lost data queries the other members again, because their replies may predate a second member's data loss.
     AskedAgain,
     /// A duplicate of a vote arrives after later votes from the same primary.
     LateVote,
@@ -45,23 +46,25 @@ branches! {
     ValuesReplaced,
     /// A secondary commits its newest vote, because an answer from the primary says that the vote is chosen.
     ChosenByAnswer,
-    /// A replica continues to catch up although a re-proposed vote is missing from the source's log.
+    /// A replica continues to catch up although a re-proposed vote is missing from the log of the member that it fetches from.
     LearnedOverReproposal,
-    /// A replica needs the source's checkpoint to catch up, because the source's log does not show which votes were committed.
+    /// A replica that catches up from another member needs that member's checkpoint, because that member's log does not show which votes
+    /// were committed.
     LearnedOverCheckpoint,
-    /// While catching up, a replica logs a synthetic vote, because the next fetched vote has a higher ballot than its newest local vote.
+    /// While catching up, a replica fetches a vote with a higher ballot than its newest local vote. It logs a filler vote between the two,
+    /// to keep its log in order.
     SyntheticVote,
     /// At startup, a replica finds that the logs are missing, or end before its own checkpoint.
     LogsMissing,
-    /// At startup, a replica finds that its log is shorter than the progress file says.
+    /// At startup, a replica finds that its log ends before the point that it had recorded in `progress.dat`.
     Shortfall,
     /// At startup, a replica sets a damaged log aside.
     LogRepaired,
-    /// At startup, a replica finds a gap in its logs that only an unusable checkpoint covers.
+    /// At startup, a replica finds a gap in its logs. A checkpoint covers the missing decrees, but that checkpoint is unusable.
     GapInLogs,
-    /// At startup, a replica finds complete records after a torn one.
+    /// At startup, a replica finds complete log records after a partly written record.
     RecordsAfterTorn,
-    /// At startup, a replica replaces a damaged promise file.
+    /// At startup, a replica replaces the file that stores its promise, because the file is damaged.
     PromiseRepaired,
     /// A replica keeps serving log files from before its checkpoint, because another member is catching up.
     LogsKept,
@@ -71,7 +74,7 @@ branches! {
     Rested,
     /// A secondary loses its connection to the primary.
     PrimaryClosed,
-    /// A member does not stand for election, because others still hear a primary.
+    /// A member does not stand for election, because other members still receive messages from a primary.
     StillLed,
     /// A member that catches up waits until the others have written the votes in flight.
     AwaitedDisks,
@@ -87,10 +90,11 @@ branches! {
     ExecutionStalled,
     /// A primary throttles writes, because all secondaries lag too far behind to take over quickly.
     Throttled,
-    /// A primary prepares a ballot above the one that a member has promised, without giving up its leadership.
+    /// A primary starts an election with a higher ballot, to exceed the ballot that another member has promised. It remains the leader
+    /// meanwhile.
     Outbid,
-    /// A primary begins a new term, because a member has restarted too often. The primary can track only a limited number of restarts per
-    /// term.
+    /// A primary moves to a new ballot, because a member has restarted too often. To handle forwarded requests, the primary tracks each
+    /// member's restarts, but only a limited number per ballot.
     TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
@@ -104,21 +108,21 @@ branches! {
     Redialed,
     /// A replica that may have lost data votes again, because a primary has committed later decrees without that replica.
     AdmittedAsServed,
-    /// A member's directory turns out to be outdated: another member remembers that it once held more.
+    /// A member's directory turns out to be outdated: another member remembers that the directory once held more data.
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
     /// A forwarded batch is queued again for the next primary, because the old primary gave up its leadership.
     ForwardTakenBack,
-    /// A set gets a higher version of its service.
+    /// The members of a set switch to a higher version of their service.
     VersionRaised,
-    /// A replica stops, because it differs from a majority.
+    /// A replica stops, because it has diverged from a majority of the members.
     StoppedForDifference,
     /// A replica stops serving, because its digest differs from the digest in the log.
     Refuted,
-    /// A newer build of the service waits, because an older build computes a different digest.
+    /// A replica with a newer build of the service waits, because a member with an older build computes a different digest.
     Disputed,
-    /// A replica takes the state of the member that an operator has chosen.
+    /// A replica copies the state of the member that an operator has chosen.
     StateChosen,
     /// A replica completes a repair by copying the state of another member.
     StateTaken,
@@ -126,7 +130,7 @@ branches! {
     SkipAgreed,
     /// A primary asks the secondaries to compute a digest in its place.
     DigestDelegated,
-    /// The primary has delegated a digest to the secondaries, and they have not agreed on its value.
+    /// The primary has asked the secondaries to compute a digest in its place, and they have not agreed on the value.
     DelegationFailed,
 }
 
@@ -135,12 +139,12 @@ thread_local! {
 }
 
 impl RareBranch {
-    /// An alias of `Returned`, because a non-voting member is admitted like any other member.
+    /// A deprecated alias of `Returned`. Non-voting members need no branch of their own, because they rejoin a set like any other member.
     #[deprecated(note = "use `RareBranch::Returned`")]
     #[expect(non_upper_case_globals, reason = "programs name it like a variant")]
     pub const FollowsWithoutVote: RareBranch = RareBranch::Returned;
 
-    /// Counts the branch. No decision depends on the counts.
+    /// Increments this thread's counter for the branch. The counters never affect the behaviour of a replica.
     pub fn reached(self) {
         COUNTS.with(|counts| counts[self as usize].update(|count| count + 1));
     }

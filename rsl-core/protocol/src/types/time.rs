@@ -1,11 +1,12 @@
-//! Time in the engine: a number that the driver passes in.
+//! The engine's representation of time. The engine reads no clock, so its caller passes the time in as a number.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A time on the driver's monotonic clock, in microseconds. The engine never reads a clock. Zero has to be well before the start of the
-/// replica; the legacy library uses the start of the machine. If the replica has received no vote since it started, the age of its newest
-/// vote is measured from time zero [XFER-8] [PROTO-117].
+/// A time in microseconds, on the monotonic clock of the code that drives the engine. The engine itself never reads a clock.
+///
+/// Until a replica receives its first vote after a start, the age of its newest vote is measured from time zero [XFER-8] [PROTO-117]. Zero
+/// must therefore lie well before the start of the replica. The legacy library uses the boot time of the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);
 

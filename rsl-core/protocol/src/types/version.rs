@@ -31,7 +31,7 @@ impl ProtocolVersion {
         ProtocolVersion::V6,
     ];
 
-    /// The version of a number, if it is one of 1..=6 [WIRE-76].
+    /// The version with this number, or `None` unless the number is in 1..=6 [WIRE-76].
     #[must_use]
     pub const fn from_number(number: u16) -> Option<ProtocolVersion> {
         Some(match number {
@@ -57,7 +57,7 @@ impl ProtocolVersion {
         self >= ProtocolVersion::V2
     }
 
-    /// Messages carry a configuration number and votes the reconfiguration flag (version 3 on).
+    /// Whether messages carry a configuration number, and votes carry the reconfiguration flag (version 3 on).
     #[must_use]
     pub fn has_configuration(self) -> bool {
         self >= ProtocolVersion::V3
@@ -75,7 +75,7 @@ impl ProtocolVersion {
         self >= ProtocolVersion::V5
     }
 
-    /// The header carries a payload (version 6 on).
+    /// Whether the message header has a field for the vote payload (version 6 on).
     #[must_use]
     pub fn has_payload(self) -> bool {
         self >= ProtocolVersion::V6

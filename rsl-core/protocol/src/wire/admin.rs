@@ -13,7 +13,7 @@ use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
 /// The first bytes of every request and answer. No other message of the learn port begins with them.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
-/// The size of the magic and the length.
+/// The size of the prefix of every request and answer: the magic bytes and the length field.
 pub const HEAD: usize = 12;
 /// The maximum length of the member list that an operator can request.
 pub const MAX_LISTED: usize = 64;
@@ -21,8 +21,8 @@ pub const MAX_LISTED: usize = 64;
 pub const MAX_REQUEST: u32 = 32 << 10;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
-/// The keep-alive bytes. The replica that serves a [`Request::Copy`] sends them in pauses: before its answer, and between the pieces of the
-/// state.
+/// The keep-alive bytes. The replica that serves a [`Request::Copy`] sends them while it has no data ready: before its answer, and between
+/// the pieces of the state.
 pub const KEEP_ALIVE: [u8; 4] = [0xFF; 4];
 /// Member ids and member sets are encoded as in this protocol version.
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
@@ -31,7 +31,7 @@ const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
-    /// Answers with a [`Description`]. It needs no permission: the learn port serves the whole state anyway.
+    /// Asks for a [`Description`]. The request needs no permission, because the learn port serves the whole state anyway.
     Describe,
     /// Changes the members. The reply is sent once the change is committed.
     Change {
@@ -44,7 +44,7 @@ pub enum Request {
     Transfer(MemberId),
     /// Begins to save a checkpoint of this decree or a later one.
     Checkpoint(Decree),
-    /// Sends the newest checkpoint, or a state on disk.
+    /// Requests a backup: the newest checkpoint, or a copy of the application's state on disk.
     Backup,
     /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that is not primary, or is the only
     /// voter, saves the checkpoint itself.
@@ -74,7 +74,7 @@ pub enum Request {
         /// See the field `is_spare` of [`Copy`](Request::Copy).
         is_spare: bool,
     },
-    /// Answers with [`Findings`]. It needs no permission, like [`Describe`](Request::Describe).
+    /// Asks for the replica's [`Findings`]. Like [`Describe`](Request::Describe), the request needs no permission.
     Findings,
     /// Tells the primary to ask all members for a digest of their state.
     Check,
@@ -85,15 +85,15 @@ pub enum Request {
     ChooseState,
     /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks show.
     ResetTime,
-    /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has recorded or completed the
-    /// change. If that takes more than a few seconds, the reply is [`Answer::Waits`], and the tool must retry.
+    /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has stored the request or
+    /// completed the change. If that takes more than a few seconds, the reply is [`Answer::Waits`], and the tool must retry.
     Wish {
         /// What changes.
         edit: Edit,
         /// True if this is a retry. The earlier attempt may already have made the change.
         is_repeated: bool,
     },
-    /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
+    /// Asks for the current and the requested members ([`Wanted`]). Like [`Describe`](Request::Describe), the request needs no permission.
     Wanted,
     /// Resumes a [`Copy`](Request::Copy) after the connection was reset. The value is the number of bytes of the answer to skip [XFER-55].
     Resume(u64),
@@ -111,7 +111,7 @@ pub enum Edit {
     Remove(MemberId),
     /// Takes away a member's right to vote.
     Demote(MemberId),
-    /// Gives a member the address of this node. Whether the member votes does not change.
+    /// Changes a member's address to the address in the given `Node`. Whether the member votes does not change.
     Move(Node),
     /// Replaces the members with this list.
     Set(Vec<Node>),
@@ -119,13 +119,13 @@ pub enum Edit {
     Cancel,
 }
 
-/// What a replica answers.
+/// A replica's answer to an administrative request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
     /// The answer to [`Request::Describe`].
     Description(Box<Description>),
-    /// The request is done, or begun.
+    /// The request has been carried out, or its work has started.
     Done,
     /// Nothing was done, because this replica is not the primary.
     NotPrimary,
@@ -133,14 +133,14 @@ pub enum Answer {
     Failed(String),
     /// This many bytes of a file follow.
     File(u64),
-    /// The state after this decree follows, in pieces that each have a length and a checksum. The other fields are the
-    /// number and the members of the state's configuration.
+    /// Announces a copy of the state as of this decree. The state follows this answer in chunks, each with a length and a checksum. The
+    /// other two fields are the state's configuration number and members.
     State(Decree, u32, MemberSet),
     /// The answer to [`Request::Findings`].
     Findings(Box<Findings>),
     /// The answer to [`Request::Wanted`].
     Wanted(Box<Wanted>),
-    /// The set has not yet recorded the requested change of the members, for this reason.
+    /// The set has not yet stored the request to change the members. The `Obstacle` gives the reason.
     Waits(Obstacle),
     /// The request to change the members has ended without success, for this reason.
     Refused(Obstacle),
@@ -151,9 +151,9 @@ bodies! {
     pub struct Wanted {
         /// The number of the newest configuration that the replica knows.
         pub configuration: u32,
-        /// The members of that configuration.
+        /// The members of `configuration`.
         pub members: MemberSet,
-        /// The wanted members that the configuration records, if any.
+        /// The member list that an operator has requested, if the configuration holds such a pending request.
         pub wanted: Option<MemberSet>,
         /// What the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
@@ -172,7 +172,7 @@ pub struct Findings {
     pub has_digest: bool,
     /// The differences that the replica has found, one on each line.
     pub differences: String,
-    /// The replica has stopped because of one of these differences.
+    /// True if the replica has stopped because of a difference that is listed in `differences`.
     pub has_stopped: bool,
     /// The replica waits for an operator's repair to end.
     pub is_under_repair: bool,
@@ -180,18 +180,18 @@ pub struct Findings {
     pub knows_position: bool,
     /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
     pub is_time_ahead: bool,
-    /// The version and commit of the replica's library. Empty if it runs 1.0.0.
+    /// The version and commit of the replica's library. Empty if the replica runs release 1.0.0.
     pub release: String,
 }
 
 /// A replica's description of itself and of its set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
-    /// The replica.
+    /// The replica's member id.
     pub member: MemberId,
-    /// The number of the configuration that the replica has executed.
+    /// The number of the newest configuration that the replica has applied.
     pub configuration: u32,
-    /// The members of that configuration.
+    /// The members of `configuration`.
     pub members: MemberSet,
     /// The primary that the replica follows, or the replica itself if it is primary. Empty if there is none.
     pub primary: MemberId,
@@ -256,7 +256,7 @@ fn field_frame(kind: u8, field: &impl Field) -> Result<Bytes, EncodeError> {
     })
 }
 
-/// Returns the kind, and a reader of the fields.
+/// Starts to decode a request or an answer. Returns the byte that gives its kind, and a reader of its fields.
 fn open(bytes: &Bytes) -> Result<(u8, Reader<'_>), DecodeError> {
     let mut reader = Reader::new(bytes);
     reader.skip("magic and length", HEAD as u64)?;
@@ -316,7 +316,8 @@ impl Edit {
 }
 
 impl Request {
-    /// Builds a [`Copy`](Request::Copy) that asks for a keep-alive every quarter of `receive_timeout`, so that three in a row may be late.
+    /// Builds a [`Copy`](Request::Copy) that asks for a keep-alive every quarter of `receive_timeout`, so that three keep-alives in a row
+    /// can be late without causing a timeout.
     #[must_use]
     pub fn copy(at_least: Option<Decree>, receive_timeout: Duration, is_spare: bool) -> Request {
         Request::Copy {
@@ -394,7 +395,7 @@ impl Request {
     /// Decodes a request. `bytes` has the length that [`size`] has returned.
     ///
     /// # Errors
-    /// If they are malformed, or of an unknown kind.
+    /// If the request is malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
@@ -475,10 +476,10 @@ impl Answer {
         }
     }
 
-    /// Decodes an answer. `bytes` has the length that [`size`] has returned. Fields of later releases at the end are ignored.
+    /// Decodes an answer. `bytes` has the length that [`size`] has returned. Fields that later releases append are ignored.
     ///
     /// # Errors
-    /// If they are malformed, or of an unknown kind.
+    /// If the answer is malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Answer, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {

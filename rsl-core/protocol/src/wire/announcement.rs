@@ -1,5 +1,5 @@
-//! The announcement: a trailer of status messages and invitations that describes the sender: its version,
-//! process, directory, set and addresses. Legacy replicas ignore it [PROTO-32].
+//! The announcement, a trailer that a replica appends to its status messages and `Join` messages. It gives the sender's version, process,
+//! directory, set and addresses. Legacy replicas ignore the trailer [PROTO-32].
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;
@@ -13,8 +13,8 @@ use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, Set
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
-/// The magic bytes before the `Statement`, which describes the sender's configuration and history. It is placed after the trailer's
-/// checksum, because earlier releases would mistake extra bytes inside the trailer for a `LaneAddress`.
+/// The magic bytes before the `Statement`, which describes the sender's configuration and history. The `Statement` is placed after the
+/// trailer's checksum, because earlier releases would mistake extra bytes inside the trailer for a `LaneAddress`.
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
@@ -27,11 +27,11 @@ const LANE: u16 = 32;
 /// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so earlier releases cannot confuse
 /// the two.
 const VOTING_STATUS: u16 = 16;
-/// This value in the generation field means that the member may not vote.
+/// Encodes `VotingStatus::InDoubt`, which means that the member may not vote. The value takes the place of the field `generation`.
 const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
 const MAX_SIZE: u16 = 1024;
-/// The role of a primary in a StatusResponse [WIRE-96].
+/// The value of `StatusResponse::state` that means that the sender is primary [WIRE-96].
 const PRIMARY: u32 = 1;
 /// The position of the message length in the header.
 const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
@@ -66,13 +66,13 @@ pub struct Announcement {
     /// Whether the sender may vote. Earlier releases do not send this field, and do not understand [`Summary`](super::Named::Summary)
     /// messages either.
     pub voting_status: Option<VotingStatus>,
-    /// The sender's configuration and history. Earlier releases send no statement.
+    /// The sender's configuration, and hashes of its committed history. Earlier releases do not send this field.
     pub statement: Option<Statement>,
     /// Further facts about the sender, which are sent only if `statement` is present. Releases before 1.2.0 do not send them.
     pub supplement: Option<Supplement>,
 }
 
-/// A member's report of whether it may vote. The other members check it against their own records of that member [V7-46].
+/// A member's report of whether it may vote. The other members check the report against what they remember of that member [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VotingStatus {
     /// The member's directory is new or may have lost data, and the member knows that.
@@ -100,20 +100,21 @@ impl Announcement {
 
     /// The feature bit of replicas that know votes with a [`Link`](super::Link).
     pub const LINKS: u64 = 1;
-    /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress).
+    /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress), which are additional, faster connections.
     pub const LANES: u64 = 2;
     /// The feature bit of replicas that accept a trunk as an additional connection (a lane) [V7-28].
     pub const TRUNKS: u64 = 4;
     /// The feature bit for three capabilities: non-voting members, leadership transfer, and describing the set on the learn port.
     pub const OPERATIONS: u64 = 8;
-    /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
+    /// The feature bit of replicas that send and understand [receipts](super::Named::Receipt), which confirm that a long message is still
+    /// arriving.
     pub const RECEIPTS: u64 = 16;
     /// The feature bit of replicas that understand [`MemberNote`](super::Named::MemberNote) messages, which coordinate a change of the
     /// members.
     pub const WISHES: u64 = 32;
     /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
     pub const KEYS: u64 = 64;
-    /// The feature bit of replicas whose `Replicated` understands command positions that also identify the history of the set.
+    /// The feature bit of replicas whose `Replicated` understands command positions that also say which set's history they belong to.
     pub const NAMED_POSITIONS: u64 = 128;
 
     /// The announcement of a process that knows nothing about its set yet.
@@ -273,7 +274,7 @@ impl Announcement {
 }
 
 impl Message {
-    /// Encodes the message as the payload of a packet, with the trailer if the message can carry one.
+    /// Encodes the message as the payload of a packet. Appends `announcement` if the message can carry one.
     ///
     /// # Errors
     /// Those of [`encode`](Message::encode).
@@ -294,7 +295,7 @@ impl Message {
     }
 }
 
-/// Appends what a replica knows about the identity of its set: 101 bytes. The identity file uses this too.
+/// Appends 101 bytes that encode what a replica knows about the identity of its set. The file `identity.dat` uses the same encoding.
 pub(crate) fn put_claim(claim: &SetClaim, out: &mut BytesMut) {
     let bytes = |set: Option<SetId>| set.map_or([0; 16], SetId::to_bytes);
     out.put_slice(&bytes(claim.settled));

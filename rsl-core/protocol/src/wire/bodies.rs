@@ -10,7 +10,7 @@ use super::{Obstacle, Refusal, Statement};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 bodies! {
-    /// What a primary tells a subscribed secondary several times in each election delay.
+    /// The message that a primary sends, several times per election delay, to each secondary that has asked for heartbeats.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Heartbeat {
@@ -20,7 +20,8 @@ bodies! {
         pub accepted: Decree,
         /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
         pub chosen: Decree,
-        /// No proposal of an earlier primary can be chosen after this decree. The field is 0 until this primary's first vote is chosen.
+        /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field is 0 until this primary's first
+        /// vote is chosen.
         pub fence: Decree,
         /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
         pub asks_for_lease: bool,
@@ -53,7 +54,7 @@ bodies! {
     pub struct BatchId {
         /// A random number that the sender chooses anew each time it starts.
         pub run: u64,
-        /// The number of the batch. It counts from 1 in each term.
+        /// The number of the batch. Numbering restarts at 1 with each new ballot.
         pub number: u64,
     }
 
@@ -71,30 +72,30 @@ bodies! {
     pub struct Placement {
         /// The decree of the vote.
         pub decree: Decree,
-        /// Each batch, with the index of its first request in that vote.
+        /// The forwarded batches, each with the index of its first request in the vote for `decree`.
         pub batches: Vec<(BatchId, u32)>,
     }
 
-    /// Reports a member's configuration and history again, and says how far its log reaches. The member sends a summary about once a second
-    /// while its log grows.
+    /// A periodic update of a member's configuration and history hashes, which also says how far the member's log reaches. The member sends
+    /// a summary about once a second while its log grows.
     #[non_exhaustive]
     pub struct Summary {
-        /// The incarnation (the random number of the process) in the member's announcement.
+        /// The random id of the member's process, as in `Announcement::incarnation`.
         pub incarnation: u64,
         /// The generation of the member's directory: a counter that rises whenever the member regains its right to vote [V7-46].
         pub generation: u64,
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
-        /// Hashes of the member's history up to several decrees of its configuration, ordered by decree. They are sent for earlier
-        /// releases, which cannot read `statement`.
+        /// Hashes of the member's committed history, taken at several decrees of its current configuration, in ascending order. They are
+        /// sent for the benefit of earlier releases, which cannot read `statement`.
         pub checksums: Vec<(Decree, u64)>,
         /// If not 0, the member's files were deleted, and it needs to copy a checkpoint at this decree or later.
         pub wants_checkpoint: Decree,
         /// The address at which clients reach the member's service.
         pub client_address: Option<Bytes>,
-        /// The member's configuration and history.
+        /// The member's configuration, and hashes of its committed log entries.
         pub statement: Option<Statement>,
-        /// The [rank](super::Reach::rank) of the ballot of the member's newest durable entry.
+        /// The ballot of the member's newest durable entry, encoded as a sortable number (its [rank](super::Reach::rank)).
         pub ballot: Option<u64>,
     }
 
@@ -103,15 +104,16 @@ bodies! {
     pub struct MemberNote {
         /// The number of the sender's configuration. The other fields refer to that configuration.
         pub configuration: u32,
-        /// The sender may vote, and has applied nearly everything.
+        /// True if the sender may vote, and has applied nearly all committed entries.
         pub is_ready: bool,
         /// True if the sender requests `MemberNote` messages in return, because one of its callers is waiting for a membership change.
         pub is_asking: bool,
-        /// Sent to the primary: the member list that a caller at the sender has requested.
+        /// The member list that a caller has requested through the sending replica. This field is sent to the primary.
         pub offer: Option<WishOffer>,
         /// Sent by the primary: what the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
-        /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is already recorded.
+        /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is already stored in the
+        /// configuration.
         pub obstacle_of: Option<MemberId>,
         /// Which `MemberNote` messages the sender has received. Release 1.1.0 does not send this field.
         pub echo: Option<Echo>,
@@ -124,21 +126,22 @@ bodies! {
         pub round: u64,
         /// The owner of the ballot that the sender has promised.
         pub promised: MemberId,
-        /// The sender's application has a state, or needs no copy of a state.
+        /// True if the sender does not need to copy the application's state from another member, for example because it already has that
+        /// state.
         pub has_state: bool,
         /// The members from which the sender receives `MemberNote` messages, each with the last `round` received.
         pub heard: Vec<(MemberId, u64)>,
-        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A confirmation means that, since that
-        /// message, a majority has followed the primary in this configuration and no change has been in progress. Only the primary fills
-        /// this list.
+        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A confirmation means that, ever since
+        /// the confirmed message, a majority has followed the primary in this configuration and no change has been in progress. Only the
+        /// primary fills this list.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
     /// A caller's request for a new list of members. No field can be added, because this struct is embedded in another message body.
     pub struct WishOffer {
-        /// The wanted members, with the application's configuration cookie.
+        /// The requested members, with the application's configuration cookie.
         pub members: MemberSet,
-        /// If true, the primary records the request even if no majority of the new voters is available.
+        /// If true, the primary stores the requested list in the configuration even if no majority of the new voters is available.
         pub is_patient: bool,
         /// If true, the change is carried out even if no majority of the new voters is available.
         pub is_forced: bool,
@@ -149,7 +152,7 @@ bodies! {
     /// What a member that runs a `Replicated` tells each of the others about its application and its clock.
     #[non_exhaustive]
     pub struct ServiceReport {
-        /// The incarnation (the random number of the process) in the sender's announcement.
+        /// The random id of the sender's process, as in `Announcement::incarnation`.
         pub incarnation: u64,
         /// The sender's monotonic clock. Later reports of a process have later times.
         pub sent_at: Instant,
@@ -161,10 +164,10 @@ bodies! {
         pub clock: u64,
         /// The latest time that the clocks of a majority have reached. It is 0 unless the sender is in contact with a majority.
         pub majority_clock: u64,
-        /// Pairs of a decree and the sender's running checksum of all answers up to that decree, in ascending order.
+        /// Pairs of a decree and the sender's running checksum of the application's answers up to that decree, in ascending order.
         pub answers: Vec<(Decree, u64)>,
-        /// Running checksums of the answers, one per command. They cover a few commands around the first difference between the sender and
-        /// the receiver.
+        /// Running checksums of the application's answers, one per command. They cover a few commands around the point where the answers of
+        /// the sender and the receiver first differ.
         pub command_checksums: Vec<(CommandPosition, u32)>,
         /// The newest digests of the sender's state, ordered by decree.
         pub digests: Vec<(Decree, u64)>,
@@ -175,9 +178,11 @@ bodies! {
         /// The last decree at which the sender's digest matched the digest in the log, or 0 if none has matched. `None` if the sender
         /// computes no digests.
         pub reproduced: Option<Decree>,
-        /// Requests a digest after this decree, which is where the sender took its newest checkpoint or skipped a digest.
+        /// Asks for a digest to be computed at a decree later than this one. At this decree, the sender took its newest checkpoint or
+        /// skipped a digest.
         pub wants_digest_after: Option<Decree>,
-        /// Why the sender's last checkpoint has failed: in the application's `save`, or in the check of the saved checkpoint.
+        /// The reason why the sender's last checkpoint failed. The failure occurred either in the application's `save` or while the saved
+        /// checkpoint was verified.
         pub failed_proof: Option<Bytes>,
         /// What the sender knows about its state. Releases before 1.2.0 do not send this field.
         pub state: Option<StateReport>,
@@ -188,19 +193,21 @@ bodies! {
     /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct lies in the middle of the
     /// report [V7-58].
     pub struct StateReport {
-        /// The version of the set, as the sender's state records it.
+        /// The service version that the whole set has agreed to use, as stored in the sender's state.
         pub set_version: u32,
         /// The highest service version that has applied commands since the state was last verified against a digest in the log.
         pub applied_by: u32,
         /// The oldest service version whose digests are comparable with the sender's.
         pub digest_since: u32,
-        /// Identifies the method by which one of the library's state helpers computes the digest. It is 0 if no helper computes it.
+        /// Identifies the algorithm with which a helper type of this library computes the digest for the application. It is 0 if no such
+        /// helper computes the digest.
         pub digest_scheme: u32,
         /// The sender has a state, and nothing has been found wrong with that state.
         pub is_sound: bool,
         /// An operator has declared the sender's state the right one.
         pub is_chosen: bool,
-        /// Commands up to this decree need not be checked for unknown fields, according to the sender's log [V7-53].
+        /// The sender's log shows that the commands up to this decree are readable, so they need not be checked for fields that the
+        /// application does not know [V7-53].
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
@@ -211,8 +218,8 @@ bodies! {
         pub reproduced: Option<Decree>,
     }
 
-    /// The result of the sender's check of the receiver: why it refuses the receiver, and what it remembers of the
-    /// receiver's directory [V7-27].
+    /// Tells the receiver what the sender remembers of the receiver's data directory. If the sender refuses to work with the receiver, the
+    /// message also gives the reason [V7-27].
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Reminder {
@@ -220,27 +227,28 @@ bodies! {
         pub incarnation: u64,
         /// The highest directory generation that the receiver has announced (see `Summary::generation`).
         pub generation: u64,
-        /// A committed decree that the receiver is known to have stored during `generation`.
+        /// A committed decree that the receiver is known to have stored while its directory had the generation number `generation`.
         pub held: Decree,
         /// The reason why the sender refuses the receiver. `None` if the message only reports `generation` to a receiver whose directory is
         /// new or may have lost data.
         pub refusal: Option<Refusal>,
         /// The sender's configuration and history hashes. The hashes are taken at the same decrees as the receiver's hashes.
         pub statement: Option<Statement>,
-        /// The [rank](super::Reach::rank) of the ballot that the receiver reported together with `held`.
+        /// The ballot that the receiver reported together with `held`, encoded as a sortable number (its [rank](super::Reach::rank)).
         pub ballot: Option<u64>,
-        /// Replaces `held` if the receiver reported the decree after its last restart. Earlier releases compare `held` with their log at
-        /// startup, so they would wrongly conclude that their directory is a stale copy.
+        /// Sent instead of `held` if the receiver reported the decree after its last restart. A receiver of an earlier release compares
+        /// `held` with the log that it had at startup. Given a later decree in `held`, it would wrongly conclude that its directory is a
+        /// stale copy.
         pub held_in_this_run: Option<Decree>,
-        /// True if the sender's set identity is provisional and its history extends the receiver's history. Present only if `refusal` is
-        /// `OtherSet` [V7-48].
+        /// True if the identity of the sender's set is not final yet, and the sender's history extends the receiver's history. Present only
+        /// if `refusal` is `OtherSet` [V7-48].
         pub continues_history: Option<bool>,
     }
 }
 
 impl ServiceReport {
-    /// Moves the digests into `state`, where release 1.1.0 does not see them. That release would compare them with its own digests even if
-    /// `digest_scheme` differs. A second call moves them back.
+    /// If `digest_scheme` is not 0, moves the digests into `state` to hide them from release 1.1.0. That release would compare them with
+    /// its own digests even if a different algorithm computed them. A second call moves the digests back.
     #[must_use]
     pub fn with_digests_moved(mut self) -> ServiceReport {
         if let Some(state) = self.state.as_mut().filter(|state| state.digest_scheme != 0) {

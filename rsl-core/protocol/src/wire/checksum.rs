@@ -1,8 +1,8 @@
 //! The 64-bit checksum of packets, messages and checkpoint blocks.
 //!
-//! It is a reflected CRC-64 with an unusual polynomial, and the initial register is the polynomial itself
-//! [WIRE-53]. Let F(r, B) be the register after the bytes B if it starts as r. F is linear, so the checksum of
-//! A || B follows from the checksums of A and B alone; [`combine`] computes that.
+//! It is a reflected CRC-64 with an unusual polynomial, and the initial register is the polynomial itself [WIRE-53]. Let F(r, B) be the
+//! register after processing the bytes B from the initial value r. F is linear, so the checksum of A || B follows from the checksums of A
+//! and B alone; [`combine`] computes that.
 
 use std::sync::LazyLock;
 
@@ -27,8 +27,8 @@ pub fn checksum(bytes: &[u8]) -> u64 {
 /// The checksum of A || B from the checksum of A, the checksum of B and the length of B [WIRE-56].
 #[must_use]
 pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
-    // Let F(r, B) be the register after the bytes B if it starts as r. Then F(a, B) = F(a xor P, zeroes) xor F(P, B), and each zero byte
-    // multiplies the register by x^8.
+    // Let F(r, B) be the CRC register after processing the bytes B from the initial value r, and let P be `EMPTY`. Then F(a, B) = F(a xor
+    // P, zeroes) xor F(P, B), and each zero byte multiplies the register by x^8.
     let mut zeroes = a ^ EMPTY;
     let mut rest = length_b;
     while rest > 0 {
@@ -38,7 +38,7 @@ pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
     zeroes ^ b
 }
 
-/// x^(8 * 2^k) for each k. 2^k zero bytes multiply the register by this value.
+/// Element k is x^(8 * 2^k). Processing 2^k zero bytes multiplies the CRC register by that value.
 static POWERS: [u64; 64] = {
     let mut powers = [0; 64];
     // The bit order is reversed: the top bit stands for x^0, and x^8 is eight bits below it.
@@ -83,7 +83,7 @@ const fn multiply(a: u64, mut b: u64) -> u64 {
     product
 }
 
-/// The register after `bytes` when it starts as `register`.
+/// Feeds `bytes` into a CRC register whose value is `register`, and returns the new value.
 fn advance(register: u64, bytes: &[u8]) -> u64 {
     if bytes.len() <= SHORT {
         let add_word = |register: u64, word: &[u8; 8]| {
@@ -128,7 +128,7 @@ impl Checksum {
         self.register = advance(self.register, bytes);
     }
 
-    /// Extends the checksum by bytes of which only the checksum and the length are known.
+    /// Extends the checksum by a block of bytes, given only that block's own checksum and length.
     pub fn append(&mut self, checksum: u64, length: u64) {
         self.register = combine(self.register, checksum, length);
     }

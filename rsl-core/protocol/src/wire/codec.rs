@@ -19,8 +19,8 @@ pub enum CookieLimit {
     OwnLog,
 }
 
-/// Reads fields from received bytes. Every read checks the bounds in 64 bits before it takes or allocates
-/// anything [HARD-5]. The results share the bytes.
+/// Reads fields from received bytes. Every read checks the bounds in 64 bits before it consumes bytes or allocates memory [HARD-5].
+/// Returned byte strings point into the input buffer, so nothing is copied.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a Bytes,
@@ -95,43 +95,43 @@ impl<'a> Reader<'a> {
         self.advance(what, length).map(drop)
     }
 
-    /// A byte; booleans are zero or not zero [WIRE-58].
+    /// Reads one byte. A boolean is also encoded as one byte, and any value but zero means true [WIRE-58].
     ///
     /// # Errors
-    /// At the end of the bytes.
+    /// If no byte remains.
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         Ok(u8::from_le_bytes(self.array(what)?))
     }
 
-    /// Two bytes, little-endian [WIRE-58].
+    /// Reads two bytes as a little-endian integer [WIRE-58].
     ///
     /// # Errors
-    /// At the end of the bytes.
+    /// If fewer than two bytes remain.
     pub fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
         Ok(u16::from_le_bytes(self.array(what)?))
     }
 
-    /// Four bytes, little-endian [WIRE-58].
+    /// Reads four bytes as a little-endian integer [WIRE-58].
     ///
     /// # Errors
-    /// At the end of the bytes.
+    /// If fewer than four bytes remain.
     pub fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array(what)?))
     }
 
-    /// Eight bytes, little-endian [WIRE-58].
+    /// Reads eight bytes as a little-endian integer [WIRE-58].
     ///
     /// # Errors
-    /// At the end of the bytes.
+    /// If fewer than eight bytes remain.
     pub fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(what)?))
     }
 
-    /// Reads a member id: a number in versions 1 to 3 [WIRE-64], otherwise 64 bytes. Only the bytes before the
-    /// first NUL count [WIRE-60] [WIRE-61].
+    /// Reads a member id: a number in versions 1 to 3 [WIRE-64], otherwise 64 bytes. Only the bytes before the first NUL
+    /// count [WIRE-60] [WIRE-61].
     ///
     /// # Errors
-    /// If the bytes end early, or without a NUL.
+    /// If the bytes end early, or a 64-byte id contains no NUL.
     pub fn member_id(&mut self, version: ProtocolVersion) -> Result<MemberId, DecodeError> {
         if !version.has_string_ids() {
             return Ok(MemberId::from_number(self.u64("member id")?));
@@ -139,18 +139,18 @@ impl<'a> Reader<'a> {
         MemberId::before_nul(&self.array("member id")?).ok_or(DecodeError::UnterminatedId)
     }
 
-    /// A ballot.
+    /// Reads a ballot.
     ///
     /// # Errors
-    /// As for its member id.
+    /// If the bytes end early, or the ballot's member id is malformed.
     pub fn ballot(&mut self, version: ProtocolVersion) -> Result<Ballot, DecodeError> {
         Ok(Ballot::new(self.u32("ballot id")?, self.member_id(version)?))
     }
 
-    /// Reads a primary cookie, which is empty in version 1 [WIRE-69]. Checks its length first [HARD-7].
+    /// Reads a primary cookie, which is empty in version 1 [WIRE-69]. The cookie's length is checked first [HARD-7].
     ///
     /// # Errors
-    /// If it is longer than the remaining bytes.
+    /// If the cookie is longer than the remaining bytes.
     pub fn primary_cookie(&mut self, version: ProtocolVersion) -> Result<Bytes, DecodeError> {
         if !version.has_primary_cookie() {
             return Ok(Bytes::new());
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
         self.take("primary cookie", u64::from(length))
     }
 
-    /// A member set in the layout of `version` [WIRE-70].
+    /// Reads a member set in the layout of `version` [WIRE-70].
     ///
     /// # Errors
     /// If the bytes end inside the set, or the set exceeds a limit [WIRE-71] [WIRE-72] [HARD-10].
@@ -197,12 +197,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a member id: a number in versions 1 to 3 [WIRE-63], otherwise the text, padded with zeroes to 64
-/// bytes [HARD-14].
+/// Appends a member id: a number in versions 1 to 3 [WIRE-63], otherwise the text, padded with zeroes to 64 bytes [HARD-14].
 ///
 /// # Errors
-/// In versions 1 to 3, if a reader would not get the same id back, because it is not a number without leading
-/// zeroes [WIRE-65] [HARD-13].
+/// In versions 1 to 3, if the id is not a decimal number or has leading zeroes. A reader would decode a different id [WIRE-65] [HARD-13].
 pub fn put_member_id(id: MemberId, version: ProtocolVersion, out: &mut BytesMut) -> Result<(), EncodeError> {
     if version.has_string_ids() {
         out.put_slice(id.as_bytes());
@@ -223,10 +221,10 @@ pub fn put_ballot(ballot: Ballot, version: ProtocolVersion, out: &mut BytesMut) 
     put_member_id(ballot.member, version, out)
 }
 
-/// Appends a primary cookie; nothing in version 1 [WIRE-69].
+/// Appends a primary cookie. In version 1, appends nothing [WIRE-69].
 ///
 /// # Errors
-/// When its length does not fit 32 bits.
+/// If the cookie's length does not fit into 32 bits.
 pub fn put_primary_cookie(
     cookie: &[u8],
     version: ProtocolVersion,

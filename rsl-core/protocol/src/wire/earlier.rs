@@ -1,4 +1,5 @@
-//! The names that earlier releases had for parcels (messages that only this library knows), as adapters over [`Named`].
+//! Keeps the types that earlier releases exported for parcels (messages that only this library knows). They are now adapters over
+//! [`Named`].
 
 use std::time::Duration;
 
@@ -16,13 +17,14 @@ pub enum Parcel {
     Follows(Follows),
     /// The primary's votes up to this decree are chosen.
     Chosen(Decree),
-    /// Requests for the primary.
+    /// A batch of requests that a secondary forwards to the primary.
     Writes(BatchId, Vec<Bytes>),
-    /// The vote of this decree contains these batches. Each batch is listed with the index of its first request.
+    /// The vote for this decree contains these batches of forwarded requests. Each batch is listed with the index of its first request in
+    /// the vote.
     Placed(Decree, Vec<(BatchId, u32)>),
-    /// The primary has already received this batch and all earlier batches.
+    /// The primary has already received this batch of forwarded requests, and all earlier batches.
     Repeated(BatchId),
-    /// The primary has no room for this batch, and will never propose it.
+    /// The primary has no room for this batch of forwarded requests, and will never propose it.
     Refused(BatchId),
 }
 
@@ -35,7 +37,8 @@ pub struct Pulse {
     pub accepted: Decree,
     /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
     pub chosen: Decree,
-    /// No proposal of an earlier primary can be chosen after this decree. The field is 0 until this primary's first vote is chosen.
+    /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field is 0 until this primary's first
+    /// vote is chosen.
     pub fence: Decree,
     /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
     pub asks_for_lease: bool,
@@ -65,10 +68,11 @@ impl Parcel {
         parcel::is_in(prepare)
     }
 
-    /// The number of the primary's ballot, and the parcel. Fields of later releases at the end are ignored.
+    /// Decodes a parcel from the cookie of a Prepare. Returns the number of the primary's ballot, and the parcel. Fields that later
+    /// releases append are ignored.
     ///
     /// # Errors
-    /// If it is malformed, or of a kind that this enum lacks.
+    /// If the parcel is malformed, or of a kind that this enum lacks.
     pub fn decode(cookie: &Bytes) -> Result<(u32, Parcel), DecodeError> {
         let carrier = Prepare { header: Header::anonymous(ProtocolVersion::V6), cookie: cookie.clone() };
         let named = Named::from_parcel(&carrier)?;

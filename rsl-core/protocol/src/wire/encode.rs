@@ -12,20 +12,20 @@ use super::{
 };
 use crate::types::{Decree, Position};
 
-/// The checksum of an encoded message. It covers everything after the checksum field [WIRE-79]. `message` must
-/// end where the message ends. If it has at most 14 bytes, the checksum covers nothing.
+/// The checksum of an encoded message. It covers everything after the checksum field [WIRE-79]. `message` must end where the message ends.
+/// If `message` has at most 14 bytes, the checksum covers nothing.
 #[must_use]
 pub fn message_checksum(message: &[u8]) -> u64 {
     checksum(message.get(CHECKSUM_FROM..).unwrap_or_default())
 }
 
 impl Message {
-    /// Decodes a message with any id from 1 to 14 from the start of `bytes`. Only a vote has to be as long as
-    /// its length field says [WIRE-76] [WIRE-85]; other messages take the bytes of their fields and ignore the
-    /// rest [WIRE-52]. The result shares `bytes`. No checksum is verified [WIRE-81].
+    /// Decodes a message with any id from 1 to 14 from the start of `bytes`. Only a vote has to be as long as its length field
+    /// says [WIRE-76] [WIRE-85]; for other messages, the decoder reads the fields and ignores any remaining bytes [WIRE-52]. The result
+    /// shares `bytes`. No checksum is verified [WIRE-81].
     ///
     /// # Errors
-    /// If the message is malformed. Drop it and keep the connection [WIRE-18].
+    /// If the message is malformed. The caller should drop the message and keep the connection [WIRE-18].
     pub fn decode(bytes: &Bytes) -> Result<Message, DecodeError> {
         let mut reader = Reader::new(bytes);
         let RawHeader { header, id, .. } = read_header(&mut reader)?;
@@ -60,11 +60,11 @@ impl Message {
         })
     }
 
-    /// Decodes the payload of a packet. A packet may not carry a request for the learn port, but it may have the additional message id that
-    /// only this library uses [WIRE-12] [V7-31].
+    /// Decodes the payload of a packet. A packet must not carry a request for the learn port, but it may have the additional message id
+    /// that only this library uses [WIRE-12] [V7-31].
     ///
     /// # Errors
-    /// Those of [`Message::decode`], and for ids 8 and 9.
+    /// Those of [`Message::decode`], and if the message is a `FetchVotes` or a `FetchCheckpoint`.
     pub fn decode_packet_payload(bytes: &Bytes) -> Result<Message, DecodeError> {
         match Message::decode(bytes) {
             Ok(message @ (Message::FetchVotes(_) | Message::FetchCheckpoint(_))) => {

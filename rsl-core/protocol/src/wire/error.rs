@@ -24,7 +24,7 @@ pub enum DecodeError {
     /// An unknown message id, or one that is not allowed here [WIRE-12].
     #[error("unknown message id {0}")]
     UnknownId(u16),
-    /// The magic number differs [WIRE-76].
+    /// The message has the wrong magic number [WIRE-76].
     #[error("bad magic {0:#010x}")]
     BadMagic(u32),
     /// The length field is below the header size or, for a vote, above the number of bytes [WIRE-76] [WIRE-85].

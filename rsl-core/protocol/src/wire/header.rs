@@ -35,7 +35,7 @@ impl Header {
     }
 }
 
-/// A header together with the fields that describe the message itself.
+/// A `Header` together with the message's length and id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawHeader {
     /// The header values.
@@ -57,10 +57,10 @@ impl RawHeader {
     }
 }
 
-/// Reads a header. Compares the length only with the base size [WIRE-76].
+/// Reads a header. The length field is checked only to be at least the size of the header [WIRE-76].
 pub(super) fn read_header(reader: &mut Reader<'_>) -> Result<RawHeader, DecodeError> {
     let number = reader.u16("version")?;
-    // A vote with a link has the fields of version 6, and the link.
+    // A vote with a `Link` is encoded as in version 6, with the link as an additional field.
     let linked = (number == LINKED).then_some(ProtocolVersion::V6);
     let version =
         ProtocolVersion::from_number(number).or(linked).ok_or(DecodeError::UnknownVersion(number))?;

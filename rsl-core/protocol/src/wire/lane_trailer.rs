@@ -1,5 +1,5 @@
-//! How a learner offers a lane (an additional, faster connection, such as RDMA), and how the server accepts the offer. Both send the same
-//! trailer: the learner after the fields of its request, and the server before its answer.
+//! The trailer that sets up a lane (an additional, faster connection, such as RDMA) on the learn port. A replica that catches up offers a
+//! lane by appending the trailer to its request. The server accepts by sending a trailer of the same format before its answer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -11,7 +11,7 @@ pub const LANE_TRAILER: usize = 48;
 /// The position of the message length in the header.
 const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 
-/// Encodes the trailer that carries the sender's lane address.
+/// Encodes the trailer that holds the sender's address for a lane (an additional, faster connection).
 pub fn lane_trailer(lane: &LaneAddress) -> Bytes {
     let mut out = BytesMut::with_capacity(LANE_TRAILER);
     out.put_slice(MAGIC);
@@ -21,14 +21,15 @@ pub fn lane_trailer(lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the peer's lane address. `None` if the bytes are not a lane trailer.
+/// Decodes the trailer that holds the peer's address for a lane (an additional, faster connection). `None` if `bytes` is not such a
+/// trailer.
 pub fn read_lane_trailer(bytes: &[u8]) -> Option<LaneAddress> {
     let (fields, sum) = bytes.first_chunk::<LANE_TRAILER>()?.split_at(LANE_TRAILER - 8);
     let address = fields.strip_prefix(MAGIC)?;
     (checksum(fields).to_le_bytes() == *sum).then(|| LaneAddress(*address.first_chunk().expect("32 bytes")))
 }
 
-/// Whether a trailer can begin with these bytes. No answer of a learn port begins like a trailer.
+/// Whether `bytes` could be the start of a trailer that holds a `LaneAddress`. No ordinary answer on the learn port starts in the same way.
 pub fn may_be_lane_trailer(bytes: &[u8]) -> bool {
     bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic)
 }

@@ -17,7 +17,7 @@ pub enum MessageId {
     Prepare = 3,
     /// A promise, with the newest vote that the sender has accepted (phase 1b).
     PrepareAccepted = 4,
-    /// A refusal, with the sender's newest vote and promise.
+    /// Rejects a Vote or a Prepare, and reports the sender's newest vote and promise.
     NotAccepted = 5,
     /// Asks a replica for its status.
     StatusQuery = 6,
@@ -27,9 +27,9 @@ pub enum MessageId {
     FetchVotes = 8,
     /// Asks for a checkpoint file. Only the learn port answers it.
     FetchCheckpoint = 9,
-    /// A vote for another member set is chosen.
+    /// Announces that a vote which changes the members has been committed.
     ReconfigurationDecision = 10,
-    /// Tells the receiver that the configuration named in its message is defunct (retired).
+    /// Tells the receiver that it has sent a message for a configuration that is defunct (retired).
     DefunctConfiguration = 11,
     /// Invites a replica to a later configuration.
     Join = 12,
@@ -110,16 +110,16 @@ impl Header {
         Some((u32::try_from(self.payload >> 32).ok()?, owner))
     }
 
-    /// The same header with a [`linked_ballot`](Self::linked_ballot). `owner` is `None` if the ballot's owner is not a
-    /// member.
+    /// Returns this header with a ballot encoded in its payload, for [`linked_ballot`](Self::linked_ballot) to decode. `owner` is the index
+    /// of the ballot's owner among the members, or `None` if the owner is not a member.
     #[must_use]
     pub fn with_linked_ballot(self, number: u32, owner: Option<usize>) -> Header {
         Header { payload: (u64::from(number) << 32) | owner.map_or(0, |index| index as u64 + 1), ..self }
     }
 }
 
-/// The application's bytes about a primary. The primary attaches them to its Prepare and its votes from version
-/// 2 on [WIRE-69].
+/// A byte string that the application supplies when its replica tries to become primary. From version 2 on, the replica attaches it to its
+/// Prepare and its votes [WIRE-69].
 pub type PrimaryCookie = Bytes;
 
 /// A candidate's Prepare [WIRE-90].
@@ -163,9 +163,9 @@ pub struct StatusResponse {
 pub struct LogRange {
     /// The first decree in the replica's oldest log file.
     pub min_decree_in_log: Decree,
-    /// The decree of its newest checkpoint, 0 if there is none.
+    /// The decree of the replica's newest checkpoint, or 0 if it has none.
     pub checkpointed_decree: Decree,
-    /// The size of that checkpoint file in bytes, 0 if there is none or it is unknown.
+    /// The size of the newest checkpoint file in bytes. It is 0 if there is no checkpoint, or if the size is unknown.
     pub checkpoint_size: u64,
 }
 
@@ -188,17 +188,17 @@ impl Join {
         self.header.checksum
     }
 
-    /// The same invitation with a [`known_run`](Self::known_run).
+    /// Returns this invitation with the random id of the invited member's process ([`known_run`](Self::known_run)) set to `run`.
     #[must_use]
     pub const fn with_known_run(self, run: u64) -> Join {
         Join { header: Header { checksum: run, ..self.header }, ..self }
     }
 }
 
-/// Proposes the first member set to a replica without one [WIRE-98].
+/// Proposes the first member set to a replica that has no member set yet [WIRE-98].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Decree 0, configuration 0 and the empty ballot.
+    /// The header, which always has decree 0, configuration 0 and the empty ballot.
     pub header: Header,
     /// The proposed members.
     pub members: MemberSet,

@@ -215,14 +215,14 @@ messages! {
         JoinRequest(Header),
         Bootstrap(Bootstrap),
     }
-    // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum field. Nobody verifies that field,
-    // so a legacy replica answers a signal like any other query [WIRE-81] [V7-30].
+    // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum field. No replica verifies the
+    // checksum of a status query, so a legacy replica answers a signal like any other query [WIRE-81] [V7-30].
     signals {
         /// The primary or candidate asks the other members to postpone elections while a long message is in transit.
         b"RSLbusy " => Busy,
         /// The primary asks the receiver to start an election (Raft's TimeoutNow).
         b"RSLtake " => TakeOver,
-        /// The sender asks for leadership, because an operator has named it.
+        /// The sender asks for leadership, because an operator has chosen the sender as the next primary.
         b"RSLnamed" => TransferRequest,
         /// The sender asks for leadership, because its settings prefer it as primary.
         b"RSLprefd" => PreferredTransferRequest,
@@ -231,7 +231,7 @@ messages! {
     }
     // Parcels are messages with a body that only this library knows. `parcel.rs` encodes them.
     parcels {
-        /// The primary is alive. Unlike an empty vote, this needs no disk.
+        /// Tells a secondary that the primary is alive. Unlike an empty vote, a heartbeat needs no disk write.
         1 => Heartbeat(Heartbeat): PARCEL,
         /// A secondary follows the primary, and may grant it a lease.
         2 => HeartbeatResponse(HeartbeatResponse): PARCEL,
@@ -241,20 +241,20 @@ messages! {
         4 => Forward(Forward): PARCEL,
         /// The primary has put forwarded requests into a vote.
         5 => ForwardPlaced(Placement): PARCEL,
-        /// The primary has already received this batch and all earlier batches.
+        /// The primary has already received this batch of forwarded requests, and all earlier batches.
         6 => ForwardRepeated(BatchId): PARCEL,
-        /// The primary has no room for this batch, and will never propose it.
+        /// The primary has no room for this batch of forwarded requests, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
         /// Confirms that a long message between the two members is still arriving. The sender of the long message cannot see that itself
         /// once the bytes are in network buffers.
         8 => Receipt(()): PARCEL,
-        /// Repeats the sender's configuration and history, and says how far its log reaches.
+        /// A periodic update of the sender's configuration and history hashes, which also says how far the sender's log reaches.
         9 => Summary(Summary): PARCEL,
-        /// Tells the receiver what the sender has recorded about it. Sent if the receiver is refused, or if its directory is new or may
-        /// have lost data.
+        /// Tells the receiver what the sender remembers of the receiver's directory. It is sent if the sender refuses to work with the
+        /// receiver, or if that directory is new or may have lost data.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary is stepping down. The list holds one forwarded batch for each run (process lifetime) of the receiver. Later batches
-        /// from that run have not been proposed.
+        /// The primary is stepping down, and reports which forwarded batches it has not proposed. The list holds one batch id for each
+        /// process lifetime of the receiver. No later batch from the same process has been proposed.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,
@@ -266,16 +266,16 @@ messages! {
         15 => Successor(MemberId): PARCEL,
     }
     others {
-        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message counts for no majority, and
-        /// its ballot is not transmitted.
+        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message does not count towards a
+        /// majority, and its ballot is not transmitted.
         VoteLearned(Header): MessageId::VoteAccepted.traits(),
-        /// Asks which decree a consistent read must wait for. The response repeats the number.
+        /// Asks which decree a consistent read must wait for. The response repeats the query's number.
         ReadIndexQuery(Header, u64): PROMPT_QUERY,
-        /// The sender's newest durable vote, for a consistent read.
+        /// The answer to a `ReadIndexQuery`. It reports the sender's newest durable vote, for a consistent read.
         ReadIndexResponse(ReadIndexResponse): MessageId::StatusResponse.traits(),
         /// Asks a member for its newest vote and promise, and whether it may have lost data. The response repeats the query's number.
         Inquiry(Header, u64): PROMPT_QUERY,
-        /// The sender's newest vote and promise, and whether it may have lost something.
+        /// The answer to an `Inquiry`. It reports the sender's newest vote and promise, and whether the sender may have lost data.
         InquiryResponse(InquiryResponse): INQUIRY_RESPONSE,
         /// A message of this library that is malformed or comes from a later release. It is left in the Prepare that carried it, and the
         /// receiver drops it.

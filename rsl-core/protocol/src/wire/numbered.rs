@@ -1,14 +1,14 @@
-//! Status queries without a sender, whose decree field holds a number that the answer repeats [V7-29].
+//! Anonymous status queries. The decree field of such a query holds a query number, which the answer repeats [V7-29].
 //!
-//! Such a query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer
-//! it like any other query. Only this library sends such queries, so the answer may say more than an ordinary
-//! `StatusResponse`. The additional facts travel in the fields of the `StatusResponse` itself, because everything in a
-//! message has to describe the same moment.
+//! The query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer it like any other
+//! query. Only this library sends such queries, so the answer may say more than an ordinary `StatusResponse`. The additional facts travel
+//! in the fields of the `StatusResponse` itself, because everything in a message has to describe the same moment.
 
 use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 
-/// Each kind of numbered query has its own range of values in the decree field, which starts here. No real decree is that high.
+/// A query number is sent in the decree field, added to a base that identifies the kind of query. These constants are the bases. No real
+/// decree is that high.
 const READS: u64 = 1 << 62;
 const INQUIRIES: u64 = READS + (1 << 61);
 /// The value of `last_received_ago` that says that the sender's newest vote is chosen.
@@ -54,7 +54,7 @@ impl Numbered {
 }
 
 impl Header {
-    /// The header of a read index query or an inquiry. It names no member and no configuration.
+    /// Returns a header that names no member and no configuration, for a `ReadIndexQuery` or an `Inquiry`.
     #[must_use]
     pub const fn anonymous(version: ProtocolVersion) -> Header {
         Header::new(version, MemberId::EMPTY, Decree::ZERO, 0, Ballot::EMPTY)
@@ -107,14 +107,14 @@ pub(super) fn open_response(packed: StatusResponse) -> Named {
     }
 }
 
-/// The answer to a read index query.
+/// The answer to a `ReadIndexQuery`, which asks for the decree that a consistent read must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexResponse {
     /// The number of the query.
     pub number: u64,
     /// The sender's status. The field `query` is not transmitted, and neither is the age of the newest vote if that vote is chosen.
     pub status: StatusResponse,
-    /// The sender has proposed its newest vote, and a majority has accepted it.
+    /// True if the sender itself proposed its newest vote, and a majority has accepted that vote.
     pub is_chosen: bool,
 }
 
@@ -128,13 +128,13 @@ impl ReadIndexResponse {
     }
 }
 
-/// The answer to an inquiry.
+/// The answer to `Named::Inquiry`. It reports a member's newest vote and promise, and whether the member may have lost data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InquiryResponse {
     /// The number of the inquiry.
     pub number: u64,
-    /// The sender's status. The field `query` is not transmitted. If `doubt` is set, the receiver sees the role Initializing and a vote age
-    /// of 0.
+    /// The sender's status. The field `query` is not transmitted. If `doubt` is set, `state` is decoded as the role Initializing, and
+    /// `last_received_ago` as 0.
     pub status: StatusResponse,
     /// Set if the sender may have lost data. A legacy replica never reports a loss.
     pub doubt: Option<Doubt>,
@@ -160,7 +160,7 @@ pub struct Doubt {
 }
 
 impl StatusResponse {
-    /// Whether the sender says that it has proposed its newest vote, and that a majority has accepted it.
+    /// Whether the sender reports that it proposed its newest vote itself, and that a majority has accepted that vote.
     pub fn is_chosen(&self) -> bool {
         matches!(Numbered::of(self.query), Some(Numbered::Read(_))) && self.last_received_ago == CHOSEN
     }

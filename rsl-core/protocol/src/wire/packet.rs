@@ -1,4 +1,5 @@
-//! Packets: a message after a 20-byte header, which has the size, two zero words and the checksum.
+//! Encodes and decodes packets. A packet is a 20-byte header followed by a message. The header holds the size, two zero words and the
+//! checksum.
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
@@ -14,7 +15,7 @@ const COMBINE_FROM: usize = 32 * 1024;
 /// The position of the checksum in the packet header.
 const CHECKSUM_AT: usize = 12;
 
-/// The limit for a whole packet in bytes, from a setting in MiB [WIRE-50] [HARD-2].
+/// Converts the configured message limit, in MiB, into the maximum size of a whole packet, in bytes [WIRE-50] [HARD-2].
 #[must_use]
 pub const fn packet_limit(mebibytes: u64) -> u64 {
     let mebibytes = if mebibytes > MAX_MESSAGE_MIB { MAX_MESSAGE_MIB } else { mebibytes };
@@ -63,7 +64,7 @@ pub fn encode_packet(message: &[u8]) -> Result<Bytes, EncodeError> {
 pub struct PacketDecoder {
     limit: u64,
     buffer: BytesMut,
-    /// The error that ended the decoding. It is returned again.
+    /// The error that ended the decoding. Every later call of `poll` returns this error again.
     failed: Option<DecodeError>,
 }
 
@@ -74,7 +75,7 @@ impl PacketDecoder {
         PacketDecoder { limit, buffer: BytesMut::new(), failed: None }
     }
 
-    /// Accepts packets of up to `limit` bytes from here on. A lower limit has no effect.
+    /// Raises the maximum packet size to `limit` bytes. Does nothing if the current maximum is higher.
     pub fn raise_limit(&mut self, limit: u64) {
         self.limit = self.limit.max(limit);
     }
@@ -86,13 +87,13 @@ impl PacketDecoder {
         }
     }
 
-    /// The buffer of received bytes. Append to it instead of calling [`PacketDecoder::feed`]; do not change it
-    /// otherwise.
+    /// Returns the buffer of received bytes. The caller may append to it instead of calling [`PacketDecoder::feed`], but must not change it
+    /// in any other way.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The number of received bytes that were not returned yet.
+    /// The number of received bytes that `poll` has not returned yet.
     #[must_use]
     pub fn buffered(&self) -> usize {
         self.buffer.len()
@@ -101,8 +102,8 @@ impl PacketDecoder {
     /// The message in the next complete packet; `None` if more bytes are needed [WIRE-20].
     ///
     /// # Errors
-    /// If the header has an invalid size [WIRE-48], or a complete packet has a wrong checksum. Close the
-    /// connection; the decoder ignores all later bytes [WIRE-49].
+    /// If the header has an invalid size [WIRE-48], or a complete packet has a wrong checksum. The caller must then close the connection,
+    /// because the decoder ignores all later bytes [WIRE-49].
     pub fn poll(&mut self) -> Result<Option<Bytes>, DecodeError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());

@@ -1,9 +1,9 @@
 //! The encoding of parcels. A parcel is a message, with its own body, that only this library understands [V7-31].
 //!
-//! A parcel has `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. It is wrapped in a Prepare with
-//! the empty ballot, which no replica ever promises. The first seven kinds also use the message id of a Prepare, and go only to members
-//! that have asked for them. A legacy replica would answer a Prepare, so all later kinds travel under a message id that legacy replicas
-//! drop.
+//! A parcel consists of the magic bytes `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. It is
+//! wrapped in a Prepare with the empty ballot, which no replica ever promises. The first seven kinds also use the message id of a Prepare.
+//! A legacy replica would answer such a message, so these kinds go only to members that have asked for them. All later kinds travel under a
+//! message id that legacy replicas drop.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const MAGIC: &[u8; 4] = b"RSL+";
 const NUMBER_AT: usize = 8;
 /// Parcels with a kind number up to this value are sent with the message id of a Prepare.
 const LAST_AS_PREPARE: u8 = 7;
-/// The message id of all kinds after `LAST_AS_PREPARE`.
+/// The message id for all parcels whose kind number is above `LAST_AS_PREPARE`. Legacy replicas drop messages with this id.
 pub(super) const OWN_ID: u16 = 256;
 
 pub(super) fn is_in(prepare: &Prepare) -> bool {
@@ -144,7 +144,7 @@ pub(super) trait Body: Sized {
     fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Types that travel as 8 bytes, with their conversions to and from `u64`.
+/// Implements `Field` for types that are encoded as 8 bytes, given their conversions to and from `u64`.
 macro_rules! numbers {
     ($($type:ty: $to:expr, $from:expr;)*) => {$(
         impl Field for $type {

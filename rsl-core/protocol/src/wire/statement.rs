@@ -1,4 +1,4 @@
-//! What a member announces about itself so that the other members can check it, and their reasons for refusing a member [V7-27].
+//! The facts that a member announces so that the other members can check it, and the reasons for which a member can be refused [V7-27].
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,11 +16,11 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Statement {
-        /// The incarnation (the random number of the process) in the member's announcement.
+        /// The random id of the member's process, as in `Announcement::incarnation`.
         pub incarnation: u64,
         /// The number of the configuration in which the member votes.
         pub configuration: u32,
-        /// The members of that configuration.
+        /// A hash of the member list of `configuration`.
         pub list: ListHash,
         /// The last configuration in which the member has accepted a log entry, or 0.
         pub voted_in: u32,
@@ -55,7 +55,7 @@ bodies! {
         pub committed: Decree,
         /// The decree of the log's newest entry.
         pub newest: Decree,
-        /// The [rank](Self::rank) of the ballot of the newest entry.
+        /// The ballot of the newest entry, encoded as a sortable number (its [rank](Self::rank)).
         pub ballot: u64,
     }
 
@@ -81,9 +81,9 @@ impl Reach {
             | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
     }
 
-    /// Returns true if this log still contains what its member reported earlier: the committed decree `held`, and a newest entry with
-    /// ballot rank `ballot`. Comparing lengths is not enough, because uncommitted entries from an earlier primary can make a stale log
-    /// arbitrarily long.
+    /// Returns true if this log still contains what its member reported earlier: the committed decree `held`, and a newest entry whose
+    /// ballot is at least `ballot` (as encoded by `rank`). Comparing lengths is not enough, because uncommitted entries from an earlier
+    /// primary can make a stale log arbitrarily long.
     #[must_use]
     pub fn holds(self, held: Decree, ballot: u64) -> bool {
         self.committed >= held || (self.newest >= held && self.ballot >= ballot)
@@ -122,7 +122,8 @@ impl ListHash {
         self.sum
     }
 
-    /// Whether the list has `member`. With seven members, about one in 700 other ids is a false positive.
+    /// Whether `member` is probably in the list, according to the Bloom filter. With seven members, about one in 700 other ids is a false
+    /// positive.
     #[must_use]
     pub fn has(self, member: MemberId) -> bool {
         let (low, high) = bits_of(member);
@@ -206,7 +207,7 @@ pub enum Refusal {
     OtherMembers = 3,
     /// The sender and the receiver have committed different log entries.
     OtherHistory = 4,
-    /// The receiver remembers that the sender's directory held more than it holds now.
+    /// The sender's directory is outdated: the receiver remembers that it once held more data than it holds now.
     OldDirectory = 5,
 }
 

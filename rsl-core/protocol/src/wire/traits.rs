@@ -5,8 +5,8 @@ use super::{Message, MessageId};
 /// The properties that all messages of one kind share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageTraits {
-    /// The message answers another one. Only answers may arrive on a connection that the receiver opened; a legacy replica
-    /// drops every other message there, too [WIRE-10] [PROTO-35].
+    /// True if the message is an answer to another message. On a connection that a replica has opened itself, it accepts only answers.
+    /// Legacy replicas follow the same rule [WIRE-10] [PROTO-35].
     pub is_answer: bool,
     /// The message must come from a member of the current configuration. The receiver drops such a message from a non-member. If the sender
     /// was marked as failed, the receiver marks it as healthy again [WIRE-29] [WIRE-102].
@@ -33,8 +33,8 @@ const VOTER_ANSWER: MessageTraits =
 /// The traits of a query that is sent without waiting for the log, because it reports nothing that a crash could lose.
 pub(super) const PROMPT_QUERY: MessageTraits =
     MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
-/// The answer to an inquiry is sent only after the log is synced, because on a packet connection it also reports votes and promises that
-/// were not yet durable [V7-29].
+/// The traits of an `InquiryResponse`. On a packet connection, this response can report votes and promises that are still being written, so
+/// it is sent only after the log is synced [V7-29].
 pub(super) const INQUIRY_RESPONSE: MessageTraits =
     MessageTraits { waits_for_log: true, ..MessageId::StatusResponse.traits() };
 /// The default traits of the messages that only this library knows (parcels). They are sent at once, on a connection that the sender

@@ -32,20 +32,20 @@ struct Parsed {
     encoded: Bytes,
 }
 
-/// What a vote says about the previous vote, in a set that has several votes in flight (version 7). Replicas that know only versions 1 to 6
-/// cannot read such a vote.
+/// Ties a vote to the previous vote, in a set that uses pipelining and so has several votes in flight (version 7). Replicas that know only
+/// versions 1 to 6 cannot read a vote with a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
     /// This vote turns pipelining on, and is the last to be proposed with no other vote in flight. All later votes in this configuration
-    /// are linked [V7-4].
+    /// carry the checksum of their predecessor [V7-4].
     Activation,
-    /// The checksum of the previous vote [V7-12]. In such a vote, the header's payload holds the last decree that was chosen when the vote
-    /// was proposed.
+    /// Holds the checksum of the previous vote [V7-12]. In a vote with this link, the header's payload is the last decree that had been
+    /// chosen at the time of the proposal.
     After(u64),
 }
 
 impl Link {
-    /// The link of a vote that follows `vote`.
+    /// Returns the link with which the next vote refers back to `vote`.
     #[must_use]
     pub fn to(vote: &Vote) -> Link {
         // The link must not be 0, which is the encoding of `Link::Activation`.
@@ -141,11 +141,11 @@ impl Vote {
         })
     }
 
-    /// Decodes a vote from the start of `bytes`; bytes beyond its `length` are ignored [WIRE-85] [WIRE-86]. Shares
-    /// `bytes`.
+    /// Decodes a vote from the start of `bytes`; bytes beyond its `length` are ignored [WIRE-85] [WIRE-86]. The vote points into `bytes`,
+    /// so nothing is copied.
     ///
     /// # Errors
-    /// When it is malformed. The checksum is not verified here: see [`Vote::checksum_is_valid`].
+    /// When the vote is malformed. The checksum is not verified here: see [`Vote::checksum_is_valid`].
     pub fn decode(bytes: &Bytes) -> Result<Vote, DecodeError> {
         Vote::decode_with(bytes, CookieLimit::Enforced)
     }
@@ -200,7 +200,7 @@ impl Vote {
         })))
     }
 
-    /// The number of the protocol version of an encoded message with this header: 7 for a vote with a [`Link`].
+    /// Returns the protocol version number of the encoded message that starts with this header. The number is 7 for a vote with a [`Link`].
     #[must_use]
     pub fn version_number(encoded: &[u8], header: &Header) -> u16 {
         if encoded.starts_with(&LINKED.to_le_bytes()) { 7 } else { header.version.number() }
@@ -236,7 +236,7 @@ impl Vote {
         self.0.header.position()
     }
 
-    /// The proposer's cookie.
+    /// The primary cookie of the member that proposed the vote.
     #[must_use]
     pub fn cookie(&self) -> &PrimaryCookie {
         &self.0.cookie
@@ -254,31 +254,31 @@ impl Vote {
         self.0.relinquish
     }
 
-    /// What the vote says about the previous vote; `None` in versions 1 to 6.
+    /// The link that ties this vote to the previous vote when votes are pipelined. `None` in versions 1 to 6.
     #[must_use]
     pub fn link(&self) -> Option<Link> {
         self.0.link
     }
 
-    /// Whether the vote may have been proposed while its predecessor was not chosen yet.
+    /// Whether the vote is pipelined, which means that it may have been proposed before the previous vote was chosen.
     #[must_use]
     pub fn is_linked(&self) -> bool {
         matches!(self.0.link, Some(Link::After(_)))
     }
 
-    /// Whether the vote is linked to `before`.
+    /// Whether this vote's link holds the checksum of `before`, and so names `before` as the previous vote.
     #[must_use]
     pub fn is_linked_to(&self, before: &Vote) -> bool {
         self.0.link == Some(Link::to(before))
     }
 
-    /// Returns true if this linked vote may follow `last` in a log. The link need not refer to `last` itself: a replica that had already
-    /// committed the previous decree may hold the same value under another ballot [V7-21].
+    /// Returns true if this linked (pipelined) vote may follow `last` in a log. The link need not refer to `last` itself: a replica that
+    /// had already committed the previous decree may hold the same value under another ballot [V7-21].
     pub fn may_follow(&self, last: &Vote) -> bool {
         self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
     }
 
-    /// The last decree that the proposer of a linked vote knew to be chosen.
+    /// The last decree that the proposer knew to be chosen when it proposed this vote. Only a linked (pipelined) vote carries this value.
     #[must_use]
     pub fn chosen_before(&self) -> Decree {
         Decree(self.0.header.payload).min(self.decree().previous())
@@ -296,7 +296,7 @@ impl Vote {
         self.0.request_count
     }
 
-    /// The requests in the order of execution [WIRE-83]. They share the bytes of the vote.
+    /// The requests in the order of execution [WIRE-83]. They point into the vote's buffer, so nothing is copied.
     pub fn requests(&self) -> impl Iterator<Item = Bytes> + '_ {
         let mut rest = self.0.encoded.slice(self.0.requests_at..);
         std::iter::from_fn(move || {
@@ -307,7 +307,7 @@ impl Vote {
         })
     }
 
-    /// The requests in order, without a reference count for each.
+    /// The requests in order, as borrowed slices. Unlike `requests`, this does not update a reference count for each request.
     pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> {
         self.request_slices_after(0, 0)
     }
@@ -342,7 +342,8 @@ impl Vote {
         message_checksum(&self.0.encoded) == self.0.header.checksum
     }
 
-    /// Whether both votes propose the same value: requests in order, or member set with cookie [PROTO-10].
+    /// Whether both votes propose the same value: the same requests in the same order, or the same member set and configuration
+    /// cookie [PROTO-10].
     #[must_use]
     pub fn same_value(&self, other: &Vote) -> bool {
         match (&self.0.reconfiguration, &other.0.reconfiguration) {
@@ -393,7 +394,7 @@ fn count_requests(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     Ok(count)
 }
 
-/// The fields before the requests.
+/// The fields of a vote that are encoded before its requests.
 struct Parts<'a> {
     cookie: &'a PrimaryCookie,
     reconfiguration: Option<&'a Arc<MemberSet>>,

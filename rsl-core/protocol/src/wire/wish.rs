@@ -133,7 +133,7 @@ pub enum Obstacle {
     Changing,
     /// No primary has answered.
     NoPrimary,
-    /// A new member starts from a checkpoint, and the primary has none yet.
+    /// A new member needs a checkpoint to start from, and the primary has none yet.
     Checkpoint,
     /// These members are still catching up with the log.
     CatchUp(Vec<MemberId>),
@@ -141,13 +141,13 @@ pub enum Obstacle {
     NoMajority(Vec<MemberId>),
     /// These members run a release that does not support non-voting members.
     EarlierRelease(Vec<MemberId>),
-    /// This member is the primary, and its release is too old to record a requested change of the members.
+    /// This member is the primary, and its release is too old to store a pending request to change the members.
     EarlierPrimary(MemberId),
-    /// A later list of wanted members, or a forced change, has replaced this list.
+    /// A later request for other members, or a forced change, has replaced this request.
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
     Apart(Vec<MemberId>),
-    /// The primary has never heard these members, so their release may not support non-voting members.
+    /// The primary has never heard from these members, so it does not know whether their release supports non-voting members.
     UnknownRelease(Vec<MemberId>),
 }
 

@@ -1,5 +1,5 @@
-//! Sends a state that the application writes. Keep-alives show the receiver that the sender is still running [XFER-52], and a receiver
-//! whose connection is reset continues on a new one [XFER-55].
+//! Streams the application's state to a receiver while the application writes it. Keep-alives show the receiver that the sender is still
+//! running [XFER-52]. If the connection is reset, the receiver resumes the transfer on a new connection [XFER-55].
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -18,10 +18,10 @@ use crate::wire::admin::KEEP_ALIVE;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
 const TAIL: u64 = 32 << 20;
-/// How long the sender of a state waits for the receiver to reconnect. It is also the minimum age of a resumable transfer: a transfer that
-/// breaks earlier starts over.
+/// How long the sender of a state waits for the receiver to reconnect. A transfer can be resumed only if it has already run for this long.
+/// A transfer that breaks earlier starts over.
 pub(crate) const RETURN: Duration = Duration::from_secs(1);
-/// How long the last bytes of a transfer are kept after all of them have been sent.
+/// How long the last bytes of a transfer remain available for resending after the whole transfer has been sent.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// One transfer of a state, with the bytes that can still be resent.
@@ -96,7 +96,8 @@ impl Stream {
 pub(super) struct LastTransfer(Mutex<(String, Weak<Stream>, Option<Timer>)>);
 
 impl LastTransfer {
-    /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and whenever `write` is silent for `pause`.
+    /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and another one whenever `write` produces no output
+    /// for the duration `pause`.
     pub(super) fn send(
         &self,
         (receiver, pause): (Option<&str>, Duration),

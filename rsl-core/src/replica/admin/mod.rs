@@ -30,20 +30,22 @@ const SOCKET: &str = "admin.sock";
 /// How long to wait until this replica has executed a change of the members, and how often to poll meanwhile.
 const CHANGE: Duration = Duration::from_secs(20);
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The minimum wait for a requested change of the members. After the wait, the tool is told what blocks the change, and asks again.
+/// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the `rsl` tool what blocks the
+/// change, and the tool retries.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
 
-/// Answers administrative requests for one run of a replica, which lasts until it stops or restarts in place.
+/// Answers a replica's administrative requests, until the replica stops or restarts within its process.
 pub(crate) struct Administration {
     replica: Replica,
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
     /// Held during a change of the members, because each change must start from the result of the previous change.
     changing: Mutex<()>,
-    /// Each command holds a read lock until its reply is written. A stopping replica takes the write lock to wait for these replies.
+    /// Each administrative command holds a read lock until its reply is written. A stopping replica takes the write lock to wait for these
+    /// replies.
     answering: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
@@ -72,7 +74,7 @@ impl Administration {
         }
     }
 
-    /// The local socket, if the settings ask for one.
+    /// The path of the local socket for administrative requests, or `None` if the settings enable no such socket.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
         let path = match self.replica.shared().config.admin.as_ref()? {
             Admin::Socket => self.files.directory().path().join(SOCKET),
@@ -183,7 +185,7 @@ impl Administration {
             Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
             }
-            // A receiver of an earlier release would mistake a keep-alive for damaged data.
+            // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged data.
             _ => serve(into),
         }
     }
@@ -225,7 +227,7 @@ impl Administration {
             .map_or_else(|| failed(Refused::ShuttingDown), Answer::Wanted)
     }
 
-    /// Asks the node for a change of the members, and waits until the request is recorded or refused.
+    /// Requests a membership change from the replica, and waits until the set has stored or refused the request.
     fn wish(&self, edit: &Edit, is_repeated: bool) -> Answer {
         let (sender, states) = mpsc::channel();
         let watch = Box::new(move |state: &WishState| sender.send(state.clone()).is_ok());
@@ -314,7 +316,7 @@ fn failed(why: impl std::fmt::Display) -> Answer {
     Answer::Failed(why.to_string())
 }
 
-/// Checks whether the setting `admin` allows this caller to send commands, and not only queries.
+/// Checks whether the setting `admin` allows this caller to send administrative commands. Queries need no permission.
 const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static str> {
     match (setting, caller) {
         (Some(Admin::Socket | Admin::SocketAt(_)), Caller::Local) | (Some(Admin::Tls), Caller::Certified) => {

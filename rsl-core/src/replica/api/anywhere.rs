@@ -10,7 +10,7 @@ use crate::engine::{RequestToken, Write};
 use crate::replica::shared::{Cookie, Refused, Shared};
 
 impl Shared {
-    /// Queues a request to be forwarded to the primary, and wakes the loop if necessary.
+    /// Queues a request to be forwarded to the primary, and wakes the event loop if necessary.
     pub(crate) fn forward_until(
         &self,
         payload: Bytes,
@@ -64,8 +64,8 @@ impl Replica {
     }
 
     /// Stops only this replica, because its application cannot continue. The replica executes no further request, and no read sees the
-    /// current decree. Call this method inside the failing callback, and then return from the callback as usual. The other replicas
-    /// continue. After a restart, this replica executes the decree again.
+    /// effects of the current log entry. Call this method inside the failing callback, and then return from the callback as usual. The
+    /// other replicas continue. After a restart, this replica executes the decree again.
     pub fn fail(&self, reason: impl Into<String>) {
         self.shared().fail(reason.into());
     }

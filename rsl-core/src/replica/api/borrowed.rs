@@ -1,4 +1,4 @@
-//! Submits requests and reads from borrowed buffers. The replica checks its limits before it copies a large buffer.
+//! Methods that submit a request or a read from a borrowed buffer. The replica checks its limits before it copies a large buffer.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The calls that change the members, and that first ask the proposed members for their status. [`Change`] has the rules.
+//! The methods that change the members. They first ask the proposed members for their status. [`Change`] implements the rules for a change.
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::{Arc, mpsc};
@@ -19,22 +19,23 @@ use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
-/// The timeout for each of two waits in a membership change: for the members' status replies, and for the messages that allow new members
-/// to vote. These messages have to wait for a log entry.
+/// The timeout for each of two waits in a membership change. The first wait is for the members' status replies. The second is for the
+/// messages that allow new members to vote, which in turn wait for a log entry.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
-    /// `abort_change_configuration` returns the cookie.
+    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or `abort_change_configuration`
+    /// returns the cookie.
     ///
     /// A call that adds members first queries the status of the added members and of the connected members that stay, and waits up to a
     /// second for the answers. If an added member has an empty directory, the call can take two seconds more. An added member that has
-    /// answered may vote as soon as it has caught up. Any other added member needs a majority that serves without it, or an answer from all
-    /// members [HARD-395].
+    /// answered may vote as soon as it has caught up. Any other added member may vote only after a majority has committed entries without
+    /// it, or after all members have answered its queries [HARD-395].
     ///
     /// # Errors
-    /// `InvalidParameter` for the reasons of [`propose_members`](Self::propose_members), which the log names; `NotPrimary`, or
-    /// `ShuttingDown`. The setting [`check_changes`](crate::replica::Setup::check_changes) says whether a majority is demanded.
+    /// `InvalidParameter` for the reasons listed at [`propose_members`](Self::propose_members); the diagnostic log gives the reason. The
+    /// other errors are `NotPrimary` and `ShuttingDown`. The setting [`check_changes`](crate::replica::Setup::check_changes) says whether a
+    /// majority of the proposed members must be available.
     pub fn change_configuration(&self, members: MemberSet, cookie: Cookie) -> Result<(), Refused> {
         let check = if self.shared().config.check_changes { Check::Majority } else { Check::Nothing };
         self.propose_members(members, cookie, check).map_err(|why| match why {
@@ -50,9 +51,9 @@ impl Replica {
     /// for a refusal.
     ///
     /// # Errors
-    /// When the set cannot be used, the version is below 3 [HARD-568], a member lacks a feature that the set uses (pipelining or non-voting
-    /// members), the check fails, or this replica is not primary. With non-voting members, `NotPrimary` also means that an earlier change
-    /// has not been executed yet.
+    /// When `members` is invalid, the protocol version is below 3 [HARD-568], a member lacks a feature that the set uses (pipelining or
+    /// non-voting members), the check fails, or this replica is not primary. With non-voting members, `NotPrimary` can also mean that an
+    /// earlier change has not been executed yet.
     pub fn propose_members(
         &self,
         members: MemberSet,
@@ -91,7 +92,7 @@ impl Replica {
         forms::warn_about(&change.members.nodes);
         if self.is_primary() {
             (check > Check::Nothing).then(|| Replica::check_families(&change, &shared)).transpose()?;
-            // `ask` returns `None` if the loop's own thread calls it, which can happen in a log handler.
+            // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log handler.
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
             };
@@ -139,7 +140,7 @@ impl Replica {
     /// Tells the members with new directories that they may vote in the next configuration. Returns the members that have answered.
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
         let (sender, receiver) = mpsc::channel();
-        // Skip the request if this is a loop thread, which would wait for its own answer.
+        // Skip the request on an event loop thread, because that thread would wait for an answer that it has to produce itself.
         Some(sender)
             .filter(|_| !is_loop_thread())
             .into_iter()

@@ -101,8 +101,9 @@ impl Replica {
 
     /// Submits a consistent read, which works on any replica and writes nothing to the log. The callback `execute_fast_read` gets the
     /// request when the local state is new enough. The replica asks a majority how new the state must be, and many reads share one query.
-    /// After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request` with `FastReadStale`. The timeout needs a
-    /// free reader thread, and a restart in place has none until the state is restored.
+    /// After `Ok`, exactly one callback returns the cookie. If `timeout` expires, that callback is `abort_request` with `FastReadStale`.
+    /// The timeout is reported only when a reader thread is free. While the replica restarts within its process, no reader thread runs
+    /// until the state is restored.
     ///
     /// While a legacy member is connected, a query may take up to 100 ms longer, because such members write the query to their log.
     ///
@@ -119,9 +120,9 @@ impl Replica {
         self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Calls `done` when the local state contains every write that was acknowledged before this call, or with `FastReadStale` after
-    /// `timeout`. A thread of the library calls `done`, so `done` must return quickly. After a restart in place the state may be older
-    /// again.
+    /// Calls `done` once the local state contains every write that was acknowledged before this call. If `timeout` expires first, `done`
+    /// receives `FastReadStale`. A thread of the library calls `done`, so `done` must return quickly. If the replica later restarts within
+    /// its process, it may return to an older state.
     ///
     /// # Errors
     /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
@@ -161,8 +162,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Submits a fast read that needs the state of decree `at` or a later one [API-75..78]. With a timeout of zero,
-    /// the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
+    /// Submits a read of the local state (a fast read). The read needs the state of decree `at` or a later one [API-75..78]. With a timeout
+    /// of zero, the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
     ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `FastReadStale`, `QueueFull`, or
@@ -181,25 +182,25 @@ impl Replica {
         shared.reads.submit(at, request.into(), cookie, timeout)
     }
 
-    /// Adopts the first member set: stores it, sends it to the members, and waits for the first primary [API-89].
-    /// It then waits up to a second for the callbacks that tell the application its role. The set stays adopted after a timeout.
+    /// Adopts the first member set: stores it, sends it to the members, and waits for the first primary [API-89]. The call then waits up to
+    /// a second for the callbacks that tell the application its role. The replica keeps the member set even if the call times out.
     ///
     /// # Errors
-    /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`: this node is not in the set, another set was
-    /// adopted, or the timeout expired.
+    /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`. The last of these means that this node is not in the set, another
+    /// set was adopted, or the timeout expired.
     pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
         if !self.shared().is_running() {
             return Err(Refused::BootstrapFailed);
         }
         if self.is_primary() && members.verify(self.shared().progress.version()).is_ok() {
-            // Answer without asking the loop, which may be waiting for the callback that makes this call.
+            // Answer without asking the event loop, which may be waiting for the callback that makes this call.
             return Err(Refused::AlreadyBootstrapped);
         }
         crate::settings::forms::warn_about(&members.nodes);
         let (members, timeout) = (Arc::new(without_stand_ins(members)), timeout.max(BOOTSTRAP_ROUND));
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
-        // A paused loop handles no timeouts, so this wait needs its own limit.
+        // The event loop handles no timeouts while it is paused, so this wait needs its own timeout.
         result
             .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
             .unwrap_or(Err(Refused::BootstrapFailed))?;
@@ -233,23 +234,23 @@ impl Replica {
         copy.ok_or(Refused::ShuttingDown)?().map_err(|_| Refused::ShuttingDown)
     }
 
-    /// Asks the replica to start one election [API-85]. If a checkpoint or the execution prevents that, the replica
-    /// keeps trying for up to an election delay [HARD-332]. With fast fail-over or leases, it also asks the primary to
-    /// [hand over](Self::hand_over_to).
+    /// Asks the replica to start one election [API-85]. If the replica cannot do so yet, because it is busy with a checkpoint or with
+    /// executing entries, it keeps trying for up to an election delay [HARD-332]. With fast fail-over or leases, it also asks the primary
+    /// to [hand over](Self::hand_over_to).
     pub fn attempt_promotion(&self) {
         self.command(Command::AttemptPromotion);
     }
 
-    /// Hands leadership to a voting member, when called on the primary or on that member. Requests wait up to a second meanwhile,
-    /// and then end with `NotPrimary`. Nothing happens if the member does not follow, declines, or runs an earlier release;
-    /// [`leader`](Self::leader) shows the result.
+    /// Hands leadership to `member`, which must be a voting member. Call this method on the primary or on `member` itself. During the
+    /// handover, requests wait for up to a second, and then end with `NotPrimary`. Nothing happens if `member` does not follow the primary,
+    /// declines, or runs an earlier release. [`leader`](Self::leader) shows the result.
     pub fn hand_over_to(&self, member: MemberId) {
         self.shared().mailbox.event(Event::HandOver(member));
     }
 
-    /// Relinquishes leadership. After a majority has accepted, the replica ends with `StopReason::Relinquished`
-    /// [API-86], or [steps down in place](crate::replica::Setup::step_down_in_place). The call is ignored if the replica is not
-    /// primary, the version is below 5, or no other member can take over [HARD-564].
+    /// Gives up leadership by proposing a log entry that says so. After a majority has accepted that entry, the replica ends with
+    /// `StopReason::Relinquished` [API-86], or [steps down in place](crate::replica::Setup::step_down_in_place). The call is ignored if the
+    /// replica is not primary, the protocol version is below 5, or no other member can take over [HARD-564].
     pub fn relinquish_primary(&self) {
         let shared = self.shared();
         if shared.request_queue.relinquish() {
@@ -302,8 +303,9 @@ impl Replica {
         self.shared().progress.passed()
     }
 
-    /// Whether the application is primary. This is true from just before `notify_status(true)` until just before the
-    /// aborts that precede `notify_status(false)`. There is no lease: another primary may already exist [PROTO-125].
+    /// Whether this replica is primary, as the application sees it. The value becomes true just before `notify_status(true)`. It becomes
+    /// false just before the pending requests are aborted, which precedes `notify_status(false)`. No lease backs this value, so another
+    /// primary may already exist [PROTO-125].
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.shared().request_queue.is_open()
@@ -315,13 +317,13 @@ impl Replica {
         self.shared().is_primary_as_told()
     }
 
-    /// Whether the replica is a stable primary or a stable secondary [API-88].
+    /// Whether the replica is running in the role of primary or secondary [API-88].
     #[must_use]
     pub fn is_in_stable_state(&self) -> bool {
         self.shared().is_running() && self.shared().progress.is_stable()
     }
 
-    /// Whether the set has several votes in flight, which is protocol version 7.
+    /// Whether the set runs protocol version 7, which allows several log entries to be in flight at once.
     #[must_use]
     pub fn is_pipelining(&self) -> bool {
         self.shared().progress.is_pipelining()
@@ -359,7 +361,8 @@ impl Replica {
         self.shared().mailbox.event(Event::CopyCheckpoint(decree));
     }
 
-    /// The configuration in the executed state, and its number. The number is 0 before the bootstrap [API-93].
+    /// Returns the configuration as of the last executed decree, and its number. The number is 0 until the set has been
+    /// bootstrapped [API-93].
     #[must_use]
     pub fn configuration(&self) -> (u32, Arc<MemberSet>) {
         let shared = self.shared();
@@ -369,9 +372,8 @@ impl Replica {
         (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
     }
 
-    /// The identity of the replica set. All members have the same identity, and every other set has another one.
-    /// `None` until a majority of the members has agreed on it, which requires that no member is a legacy replica
-    /// [V7-26].
+    /// The identity of the replica set. All members have the same identity, and no other set shares it. Returns `None` until a majority has
+    /// agreed on the identity, which cannot happen while the set has a legacy member [V7-26].
     #[must_use]
     pub fn set_identity(&self) -> Option<SetId> {
         *self.shared().set_identity.lock()
@@ -383,7 +385,7 @@ impl Replica {
         &self.node
     }
 
-    /// The engine's state. `None` before the start; after the end, the last state.
+    /// Returns the engine's status, or `None` if the replica has not started. After the replica has ended, returns its final status.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         match self.shared().life() {
@@ -413,7 +415,7 @@ impl Replica {
     }
 
     /// Sends the loop a request, and waits for the answer. Returns `None` if the loop has ended, or if the caller is itself a loop thread,
-    /// as in a log handler. The loop never waits for a callback.
+    /// as it can be in a handler of the diagnostic log. Calling this from a callback is safe, because the loop never waits for a callback.
     pub(crate) fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
         if is_loop_thread() {
             return None;
@@ -423,7 +425,7 @@ impl Replica {
         receiver.recv().ok()
     }
 
-    /// The changes of the counters since the previous call [API-29].
+    /// Returns how much each counter has changed since the previous call [API-29].
     #[must_use]
     pub fn take_stats(&self) -> Stats {
         self.shared().counters.snapshot(self.shared().clock.now(), self.shared().progress.executed())
@@ -484,8 +486,8 @@ impl Replica {
         self.shared().callbacks.is_inside()
     }
 
-    /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an end.
-    /// Returns `None` inside a callback of this replica, which would wait for itself.
+    /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an end. Returns `None` if called
+    /// from a callback of this replica, because waiting there would deadlock.
     #[must_use]
     pub fn wait(&self) -> Option<StopReason> {
         if self.is_inside_callback() {

@@ -24,8 +24,8 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
     /// block.
     fn leader_may_differ(&self) {}
 
-    /// Aborts a forwarded request on the loop's thread, so that the request times out even while a checkpoint is saved or loaded. This
-    /// method must not block. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
+    /// Aborts a forwarded request on the loop's thread, so that the request can time out even while a checkpoint is being saved or loaded.
+    /// This method must not block. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
     fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
         false
     }
@@ -45,7 +45,7 @@ impl CallbackHost {
         CallbackHost { machine, replica: replica.clone() }
     }
 
-    /// Makes the first callback, which gives the state machine its replica.
+    /// Calls the state machine's first callback, `attach`, to pass it the replica's handle. Returns a host that wraps the state machine.
     pub(crate) fn attach(machine: Arc<dyn StateMachine>, replica: &Replica) -> Arc<dyn ReplicaHost> {
         machine.attach(replica);
         Arc::new(CallbackHost::new(machine, replica))
@@ -82,7 +82,8 @@ impl Host for CallbackHost {
             }
             save_state |= execution.wants_save();
         }
-        // After a failure, `after_execute` would make a state on disk commit part of the decree, and a restart would skip the rest.
+        // Skip `after_execute` after a failure. It would make the application commit a partly executed log entry to its store, and a
+        // restart would then skip the rest of that entry.
         if shared.failure().is_none() {
             self.machine.after_execute();
         }

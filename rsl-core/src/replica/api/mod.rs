@@ -1,4 +1,4 @@
-//! What the application calls, and what it implements.
+//! The API that the application calls, and the callbacks that it implements.
 
 mod anywhere;
 mod borrowed;

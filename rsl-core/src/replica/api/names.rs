@@ -14,30 +14,31 @@ use crate::net::address::stand_in;
 use crate::threads::Threads;
 use crate::types::Node;
 
-/// How long a call waits for the look-up that it has started.
+/// How long a call of `resolve_node` waits for a host name look-up that it has started.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A look-up result becomes stale if it is not collected within this time.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// A look-up is forgotten if nobody has asked for its result for this long. By then, the member has left or has a working address.
+/// A host name look-up is discarded if nobody has asked for its result for this long. By then, the peer in question has either left the set
+/// or has a working address.
 const UNWANTED: Duration = Duration::from_secs(60);
 
 type Found = Result<Vec<IpAddr>, String>;
 
 thread_local! {
-    /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is `None` at all other times, so
-    /// the thread-local needs no destructor.
+    /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is `None` outside such a call,
+    /// so the thread-local needs no destructor.
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
 }
 
-/// A look-up whose result has not been taken.
+/// A host name look-up that has started, and whose result has not been collected yet.
 #[derive(Debug)]
 struct Running {
     result: Receiver<(Found, Instant)>,
     asked_at: Instant,
 }
 
-/// The look-ups of one replica.
+/// The state of one replica's host name look-ups.
 #[derive(Debug)]
 pub(crate) struct LookUps {
     threads: Arc<Threads>,
@@ -47,7 +48,7 @@ pub(crate) struct LookUps {
     running: BTreeMap<String, Running>,
     #[cfg(test)]
     pretended: BTreeMap<String, Vec<IpAddr>>,
-    /// The addresses that the last look-up has found.
+    /// The addresses that the most recent host name look-up found.
     last: Vec<Ipv4Addr>,
     /// The error message of the last look-up, if it found no address.
     pub(crate) failure: Option<String>,
@@ -148,7 +149,7 @@ impl LookUps {
     }
 }
 
-/// Whether a replica that listens on `own` exchanges packets with this address.
+/// Whether a replica that listens on `own` can exchange packets with `other`, given their address families.
 pub(super) const fn reaches(own: IpAddr, other: IpAddr) -> bool {
     other.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified())
 }

@@ -1,4 +1,4 @@
-//! The callbacks that the application implements: those of the legacy `RSLStateMachine` as a Rust trait.
+//! The callbacks that the application implements. They mirror the legacy `RSLStateMachine` as a Rust trait.
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
@@ -23,14 +23,14 @@ impl Execution {
         Execution { decree, cookie, save_state: false }
     }
 
-    /// The decree that is being executed: the current sequence number [API-69].
+    /// The decree that is being executed. The callback interface calls it the current sequence number [API-69].
     #[must_use]
     pub const fn decree(&self) -> Decree {
         self.decree
     }
 
-    /// The cookie of the request. Only the replica that accepted the request returns it, and only once; otherwise
-    /// this is [`Cookie::NONE`] [API-70].
+    /// Returns the request cookie. The cookie is available only once, and only on the replica to which the request was submitted. In all
+    /// other cases the result is [`Cookie::NONE`] [API-70].
     #[must_use]
     pub const fn cookie(&self) -> Cookie {
         self.cookie
@@ -55,7 +55,7 @@ pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 pub struct CookieSink {
     cookie: Vec<u8>,
     limit: Option<u64>,
-    /// The length of the last cookie, if it was too long to be copied.
+    /// The length of the cookie that was last passed to `set`, if that cookie was refused as too long.
     refused: Option<usize>,
 }
 
@@ -88,7 +88,8 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     fn size(&self) -> u64;
     /// The path of the checkpoint file.
     fn path(&self) -> &Path;
-    /// The bytes of state in each checksummed block; no read crosses the end of a block. `None` if the file has no blocks.
+    /// The number of state bytes in each checksummed block, or `None` if the file has no blocks. A single read never crosses the end of a
+    /// block.
     fn block_len(&self) -> Option<u64> {
         None
     }
@@ -97,13 +98,14 @@ pub trait StateReader: Read + Seek + fmt::Debug {
         0
     }
 
-    /// The last decree in the state.
+    /// The last decree that was applied to the state in this checkpoint.
     fn decree(&self) -> Decree {
         Decree::ZERO
     }
 }
 
-/// The application. One object serves all threads; the table of [API-61] says what can overlap:
+/// The callbacks that the application implements. All threads call the same object. This table shows which thread runs each callback, and
+/// which callbacks can run at the same time [API-61]:
 ///
 /// | callbacks | thread | overlap |
 /// |---|---|---|
@@ -116,8 +118,8 @@ pub trait StateReader: Read + Seek + fmt::Debug {
 /// | `resolve_node` | resolver | anything |
 /// | `abort_request(ShuttingDown)`, then `shut_down` | the one that unloads, else callback | nothing; they are the last calls |
 ///
-/// Every callback may call the replica's request methods and getters: none of them waits for a callback [PROTO-174].
-/// A panic in a callback ends the replica with `StopReason::Panicked`.
+/// Every callback may call the replica's request methods and getters: none of them waits for a callback [PROTO-174]. A panic in a callback
+/// ends the replica with `StopReason::Panicked`.
 pub trait StateMachine: Send + Sync + 'static {
     /// Receives the handle of the replica that this state machine belongs to. This is the first call, and it comes
     /// only once. The handle's request methods return `NotPrimary` until the replica runs.
@@ -129,7 +131,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// checkpoint is tried, so the application must be able to start again from an empty state [API-95].
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool;
 
-    /// Announces the requests of one decree, which follow [API-71].
+    /// Called before the requests of one decree are executed [API-71].
     fn before_execute(&self) {}
 
     /// Executes a request. The bytes are valid only during the call.
@@ -147,8 +149,9 @@ pub trait StateMachine: Send + Sync + 'static {
     /// - At its start, the replica calls `load_state(None)`, which means "continue with what you have", and executes the later decrees
     ///   only. The start fails if the state is ahead of the log, or belongs to another set.
     /// - The whole state is saved only for a member that needs it, and for a backup.
-    /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Store [`StateReader::decree`] last, and
-    ///   [`StoredPosition::LOADING`] first unless the rest is one transaction. Position 0 would make a half-loaded state look empty.
+    /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Unless the whole load is one transaction, first
+    ///   store [`StoredPosition::LOADING`] as the position. Always store [`StateReader::decree`] last. Storing position 0 during the load
+    ///   would make a half-loaded state look empty.
     ///
     /// # Errors
     /// An error ends the replica.
@@ -170,17 +173,18 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = (request, cookie);
     }
 
-    /// Reports that a request or fast read will not be executed with its cookie. For a replicated request,
+    /// Reports that a request or fast read was aborted, so no execution callback will receive its `cookie`. For a replicated request,
     /// `NotPrimary` and `ShuttingDown` mean that the outcome is unknown [API-73].
     fn abort_request(&self, why: Refused, cookie: Cookie) {
         let _ = (why, cookie);
     }
 
-    /// Writes the state. Returning `false` declines: no checkpoint is saved until `allow_save_state(true)` [API-99].
+    /// Writes the state to `writer`. Return `false` to refuse. The replica then saves no checkpoint until the application calls
+    /// `allow_save_state(true)` [API-99].
     fn try_save_state(&self, writer: &mut dyn Write) -> bool;
 
-    /// Like `try_save_state`, for an application that can also fail: the replica then tries again later. The replica calls
-    /// only this method.
+    /// Like `try_save_state`, but can also report a failure, after which the replica tries again later. The replica calls only this method,
+    /// and the default implementation calls `try_save_state`.
     fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
         if self.try_save_state(writer) { SaveAnswer::Saved } else { SaveAnswer::Refused }
     }
@@ -211,34 +215,34 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = cookie;
     }
 
-    /// Reports that no notification with this cookie will follow for a configuration change requested on this
-    /// replica.
+    /// Reports that a configuration change requested on this replica was aborted. The application will get no further notification with
+    /// this `cookie`.
     fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
         let _ = (why, cookie);
     }
 
-    /// Decides whether this replica may start an election. Its Prepare and votes carry the cookie that is set in
-    /// `sink` [API-81].
+    /// Decides whether this replica may start an election. The application can set a primary cookie in `sink`, which the replica sends with
+    /// its Prepare message and its log entries [API-81].
     fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
         let _ = sink;
         true
     }
 
-    /// Decides whether the replica answers a vote or Prepare of this member. The message is already in the log
-    /// [API-82].
+    /// Decides whether the replica replies to a log entry or Prepare message from the member `from`. The message has already been written
+    /// to the log [API-82].
     fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
         let _ = (from, cookie);
         true
     }
 
-    /// Fills in the address of a peer. Returns `true` if it can be used [API-94].
+    /// Fills in the address of a peer. Returns `true` if the address is usable [API-94].
     fn resolve_node(&self, node: &mut Node) -> bool {
         default_resolve(node)
     }
 
-    /// Decides whether the replica restarts in place after it copied a checkpoint or relinquished leadership. By
-    /// default it ends, so that the process can be restarted [DEC-3]. The callback thread asks this after all
-    /// other callbacks, unless `Setup::reload_in_place` is set.
+    /// Decides whether the replica restarts in place, within the same process, after it has copied a checkpoint or relinquished leadership.
+    /// By default the replica ends instead, so that the process can be restarted [DEC-3]. The callback thread calls this after all other
+    /// callbacks. It is not called if `Setup::reload_in_place` is set.
     fn reload_in_place(&self) -> bool {
         false
     }

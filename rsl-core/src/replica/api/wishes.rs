@@ -14,7 +14,8 @@ impl Replica {
     /// is dropped.
     ///
     /// # Errors
-    /// When the edit is invalid, or an added or moved member does not answer under its own id or would be unable to read the logs.
+    /// When the change is invalid. Also when an added or moved member does not answer with the expected id, or would be unable to read the
+    /// logs.
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
         let shared = self.run();
         let _span = shared.span.enter();

@@ -17,16 +17,16 @@ use crate::types::Node;
 /// A task for the callback thread. Tasks run in order.
 #[derive(Debug)]
 pub(crate) enum CallbackTask {
-    /// Ask the application.
+    /// Ask the application whether to start an election or to accept a message.
     Ask {
         question: QuestionId,
         ask: Question,
-        /// The member that an AcceptMessage question concerns, if it is still a member.
+        /// For an `AcceptMessage` question, the sender of the message. It is `None` if the sender is no longer a member.
         from: Option<Node>,
     },
     /// Deliver the notifications up to this number. A notification is delivered only after all earlier decrees are executed.
     Notify(u64),
-    /// Look up the members of a new configuration.
+    /// Resolve the addresses of the members of a new configuration.
     Resolve,
     /// Start a copy of a checkpoint for the application [XFER-26].
     Start(StateCopy),
@@ -103,7 +103,7 @@ pub(crate) struct CallbackThread {
     pub(crate) groups: ThreadGroups,
     pub(crate) copier: Arc<Copier>,
     pub(crate) reload: Box<dyn Reload>,
-    /// The notifications up to this number must be delivered before the next task runs.
+    /// The number of the last notification that must be delivered before the next task runs, or 0 if there is none.
     pub(crate) notifying: u64,
 }
 
@@ -152,7 +152,8 @@ impl CallbackThread {
         }
     }
 
-    /// Delivers the notifications that come before the next task. On a shared worker thread, it returns false instead of waiting.
+    /// Delivers the notifications that must precede the next task, and returns whether all have been delivered. On a shared worker thread,
+    /// returns false instead of waiting for them to become due.
     fn notify(&mut self) -> bool {
         let executor = self.shared.executor(&*self.machine);
         let tell = |due| self.survive(|| executor.deliver(due));

@@ -42,7 +42,8 @@ impl ExecutionThread {
         ExecutionThread { shared, machine, disk: Arc::clone(&files) as _, files, saving: None }
     }
 
-    /// Runs until the queue is stopped and empty. On a shared worker thread, it returns false instead of waiting.
+    /// Executes queued work until the queue is stopped and empty. On a shared worker thread, returns false instead of waiting for more
+    /// work.
     pub(crate) fn run(&mut self) -> bool {
         let (shared, machine, files) = self.parts();
         let executor = shared.executor(&*machine);

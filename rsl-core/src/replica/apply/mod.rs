@@ -1,4 +1,4 @@
-//! The threads that make the application's callbacks, in the required order.
+//! The threads that call the application's callbacks, in the required order.
 
 mod callback_thread;
 mod execution_thread;

@@ -1,4 +1,4 @@
-//! Executes the decrees of a quick application on the thread of the loop, which saves waking the execution thread.
+//! Executes decrees on the loop's thread if the application is fast. This avoids waking the execution thread.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::threads::{beside_loop, catch_panic};
 /// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the remaining decrees.
 const LONGEST: Duration = Duration::from_millis(1);
 
-/// Executes pending steps on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution thread if work remains.
+/// Executes pending decrees on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution thread if work remains.
 pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executor = shared.executor(machine);
     let begun = shared.clock.now();

@@ -17,7 +17,7 @@ use crate::replica::shared::{LoopMessage, Shared};
 use crate::types::LogLimit;
 use crate::wire::admin::Request;
 
-/// The pause between two polls of the log.
+/// How long to sleep before checking the log again, while a copied state is waiting to be loaded.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Copies the application's state from another member. Blocks until the application has the state, or the replica stops.

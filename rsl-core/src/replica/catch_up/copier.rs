@@ -44,7 +44,7 @@ impl fmt::Debug for StateCopy {
 }
 
 impl StateCopy {
-    /// Starts the thread of the copy.
+    /// Starts the thread that copies the checkpoint.
     pub(crate) fn start(self) -> io::Result<()> {
         let StateCopy { copier, cookie, sources, canceller, _membership } = self;
         let (spawner, group, shared) =
@@ -55,7 +55,7 @@ impl StateCopy {
         spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
     }
 
-    /// Starts the copy when no caller is waiting for an error. If the thread cannot be created, the application is told that no source was
+    /// Like `start`, but does not return an error. If the thread for the copy cannot be created, the application is told that no source was
     /// found.
     pub(crate) fn start_or_report(self) {
         let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
@@ -98,7 +98,8 @@ impl Copier {
         self.group.join();
     }
 
-    /// Tries the peers in random order. Tells the application the result in any case [API-101].
+    /// Copies a checkpoint from a peer, trying the peers in random order. Reports the result to the application, whether or not the copy
+    /// succeeds [API-101].
     fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
         let (mut copied, _span) = (None, self.shared.span.enter());
         while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {

@@ -29,7 +29,7 @@ use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
 const STATUS_WAIT: Duration = Duration::from_secs(5);
-/// The first number for connections on the learn port. No packet connection has such a high number.
+/// Connections on the learn port are numbered from this value upwards. Connections on the packet port always have lower numbers.
 const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 
 /// The learn port, and the local socket for tools. Dropping this closes both.
@@ -119,7 +119,7 @@ impl LearnFiles {
         limits::open_reserved(|| self.files.directory().disk().open_to_send(path)).ok()
     }
 
-    /// Counts a file that was sent. The network time is excluded [API-30].
+    /// Adds a file that was sent to a peer to the statistics on log reads. The recorded duration excludes the time on the network [API-30].
     fn served(&self, length: u64, started: Instant) {
         self.shared.counters.log_read(length, self.shared.clock.now().since(started));
     }
@@ -169,7 +169,7 @@ impl LearnSource for LearnFiles {
     fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
         self.files.note_sending_votes(decree);
         let places = self.files.index().places(decree);
-        // If a file was deleted meanwhile, the stream ends, and the learner asks again [XFER-7].
+        // If a file was deleted meanwhile, end the stream. The replica that is catching up then asks again [XFER-7].
         Box::new(places.map_while(|place| {
             let started = self.shared.clock.now();
             let file = self.open(&place.path)?;

@@ -1,4 +1,4 @@
-//! Transfers from the learn ports of other replicas, each on a separate thread, and the deletion of old files.
+//! Fetches data from the learn ports of other replicas, with one thread per transfer. Also deletes old files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,9 +19,9 @@ use crate::runtime::{Priority, ThreadGroup, ThreadSpawner};
 use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::Message;
 
-/// The records are passed to the engine in portions of about this size.
+/// Fetched log records are passed to the engine in chunks of about this many bytes.
 const PORTION: u64 = 1 << 20;
-/// A transfer pauses while `MOST_UNWRITTEN` bytes of received records wait for the disk, and checks again after each `PAUSE`.
+/// A transfer pauses while this many bytes of received log records are waiting to be written to disk. It checks again after each `PAUSE`.
 const MOST_UNWRITTEN: u64 = 32 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -49,7 +49,7 @@ impl Failures {
 }
 
 impl Transfers {
-    /// Creates an empty set of transfers. Each transfer will run on a thread from `spawner`, which is counted in `group`.
+    /// Creates an empty set of transfers. Each transfer will run on a thread that `spawner` creates and `group` tracks.
     pub(crate) fn new(
         shared: &Arc<Shared>,
         files: &Arc<Files>,
@@ -129,7 +129,7 @@ impl Transfers {
         }
     }
 
-    /// Reads all files of the replica on a thread of its own.
+    /// Starts a thread that checks all files of the replica for damage.
     pub(crate) fn scrub(&self) {
         let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
         let scrub = move || {
@@ -171,7 +171,8 @@ impl Transfer<'_> {
         }
     }
 
-    /// Reports a source that has timed out, so that the engine tries it last next time [XFER-53].
+    /// If `is_silent` is true, tells the engine that the source of this transfer has timed out. Next time, the engine tries the other
+    /// sources first [XFER-53].
     fn note_silence(&self, is_silent: bool) {
         if is_silent {
             self.shared.mailbox.event(Event::SourceSilent(self.fetch));
@@ -199,7 +200,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// Passes the records of a FetchVotes stream to the engine, up to the first error [XFER-22].
+    /// Passes the log records of a `FetchVotes` stream to the engine, and stops at the first error [XFER-22].
     fn votes(&self, request: &Message) -> FetchOutcome {
         let mut empty = true;
         let mut source = match self.open(request) {

@@ -16,7 +16,7 @@ use crate::storage::{LogWriteError, LogWriter};
 use crate::threads::Signal;
 use crate::types::Instant;
 
-/// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the loop.
+/// If a log write or an execution of decrees blocks the loop's thread for longer than this, the second thread takes over the loop.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
 /// If two of the last eight writes took longer than this, the loop's second thread does the next write. Waking that thread is cheap
 /// compared with a slow write. One slow write is not enough, because every disk stalls occasionally.
@@ -34,7 +34,7 @@ pub(crate) const LAST_WRITE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 struct Write {
     batches: Appended,
-    /// The lengths of the votes.
+    /// The length of each log entry in this write.
     votes: Vec<u64>,
     len: u64,
     started: Instant,
@@ -47,31 +47,31 @@ pub(crate) enum Duty {
     RunTurns,
     /// Call [`Log::write`].
     Write,
-    /// There is no work now. Only a `Task` on shared workers gets this result, because it must not block.
+    /// There is no work now. This is returned only to a `Task` on the shared worker threads, because such a task must not block.
     Nothing,
     End,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The batches that no write has taken yet.
+    /// The batches that are waiting to be written.
     queue: Vec<Batch>,
-    /// The start of the current write, on either thread.
+    /// When the current log write began, whichever thread performs it.
     writing: Option<Instant>,
     /// Whether the current write runs on the loop's thread and therefore blocks the loop.
     turns_wait: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing: Option<Instant>,
-    /// Whether an execution on the loop's thread has taken too long. Until that execution ends, the second thread both runs the loop and
-    /// writes the log.
+    /// Whether the second thread must both run the loop and write the log. This is the case while the loop's usual thread is blocked in an
+    /// execution of decrees that has taken too long.
     is_alone: bool,
     /// The result of a write on the loop's thread, and the id of that thread. `write_here` collects the result.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
-    /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
+    /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest write.
     slow: u8,
-    /// Whether the second thread monitors the duration of the write.
+    /// Whether the loop's second thread is monitoring how long the current log write takes.
     watched: bool,
-    /// The number of writes and executions started so far.
+    /// How many times a log write or an execution of decrees has started.
     count: u64,
     /// When the current or last write was reported as hanging.
     reported: Option<Instant>,
@@ -81,14 +81,14 @@ struct State {
 #[derive(Debug)]
 struct Writer {
     files: LogWriter,
-    /// The result of appending the batches that the device is now making durable.
+    /// The result of appending batches to the log. It is kept here while the `Device` makes those batches durable.
     appended: Option<Result<Write, LogWriteError>>,
     is_closed: bool,
     space: SpaceCheck,
 }
 
-/// The log of a running replica. The loop's thread writes it while the disk is fast, and the loop's second thread writes it otherwise. A
-/// `Device` with its own writer thread replaces both.
+/// The log of a running replica. The loop's thread writes it while the disk is fast, and the loop's second thread writes it otherwise. If
+/// the `Device` has its own writer thread, that thread does all the writing instead.
 pub(crate) struct Log {
     state: Mutex<State>,
     /// Wakes the loop's second thread, which writes the log when the disk is slow.
@@ -124,7 +124,7 @@ impl Log {
         log
     }
 
-    /// Whether the device writes the log, so that the replica needs no second thread.
+    /// Whether the `Device` has its own thread that writes the log. If so, the loop needs no second thread.
     pub(crate) fn has_other_writer(&self) -> bool {
         self.device.has_writer()
     }
@@ -189,7 +189,7 @@ impl Log {
         state.executing.take().is_some()
     }
 
-    /// Hands the waiting batches to the device.
+    /// Passes the queued batches of log records to the `Device`, which makes them durable.
     pub(crate) fn write(self: &Arc<Self>) {
         self.device.commit(self);
     }
@@ -350,8 +350,8 @@ impl Log {
         true
     }
 
-    /// Releases the space that was preallocated after the records, and detaches the device, so that the replica can restart from its
-    /// directory alone.
+    /// Closes the log. This frees the unused preallocated space at the end of the log file, and detaches the `Device`. Afterwards the
+    /// replica needs only its member directory to restart.
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
         if !std::mem::replace(&mut writer.is_closed, true)

@@ -69,7 +69,7 @@ impl Driver {
             Action::Resolve if self.shared.config.legacy_main_thread => {
                 self.callback_task(CallbackTask::Resolve)
             }
-            // The resolver thread has already begun to look up the new peers.
+            // There is nothing to do, because the resolver thread has already begun to look up the new peers.
             Action::Resolve => {}
             Action::ReadIndex(last, decree) => {
                 self.shared.reads.found(last, decree);
@@ -122,8 +122,8 @@ impl Driver {
             }
             return;
         }
-        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so a sleep and a wake-up would dominate
-        // its latency.
+        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so most of its latency would otherwise
+        // come from this thread going to sleep and waking up.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
             self.net.expect_message();
         }

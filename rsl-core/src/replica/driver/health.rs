@@ -65,7 +65,7 @@ impl Driver {
     }
 }
 
-/// The values of two clocks at the same moment.
+/// Readings of the replica's clock and of the system time, taken at the same moment.
 struct Times {
     clock: Instant,
     system: SystemTime,

@@ -1,4 +1,4 @@
-//! The loop of a replica on an event loop that it shares with other replicas. The log and the callbacks use shared threads.
+//! Runs a replica's loop on an event loop that several replicas share. Log writes and callbacks also run on shared threads.
 
 use std::sync::Arc;
 use std::time::Duration;

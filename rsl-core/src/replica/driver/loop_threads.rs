@@ -96,7 +96,7 @@ impl LoopThreads {
         start("rsl loop", true)
     }
 
-    /// Ends the second thread after a start that has failed.
+    /// Ends the loop's second thread after the replica has failed to start.
     pub(crate) fn give_up(self: Arc<Self>) {
         self.log.end();
     }
@@ -192,7 +192,7 @@ impl LoopThreads {
             tracing::warn!("the disk hangs: the replica stops before its last log write is finished");
         }
         callback_tasks.finish(&self.shared, reason.clone(), Some(last), unloader);
-        // The ports close before the replica counts as ended.
+        // Close the ports before the replica is marked as ended.
         drop(self.servers.lock().take());
     }
 
@@ -206,7 +206,7 @@ impl LoopThreads {
         self.end_after_panic(reason);
     }
 
-    /// Ends the replica without asking its engine.
+    /// Ends the replica after a panic, without calling into its engine.
     pub(crate) fn end_after_panic(&self, reason: StopReason) {
         self.log.end();
         let callback_tasks = self.driver.lock().callback_tasks.clone();

@@ -30,7 +30,7 @@ use crate::wire::Announcement;
 /// The longest sleep of the loop while it is paused.
 const PAUSED: Duration = Duration::from_millis(10);
 
-/// The state of the loop around a node.
+/// The state of the loop that drives a node.
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     node: AnyNode,
@@ -124,7 +124,7 @@ impl Driver {
         match self.net.wait(self.timeout(wake_at)) {
             Ok(()) => {
                 if self.is_paused() {
-                    // A paused loop leaves messages unread, so every wait would end at once without this sleep.
+                    // Sleep to avoid spinning. A paused loop leaves messages unread, so `net.wait` returns immediately.
                     std::thread::sleep(PAUSED);
                 }
                 self.turn()
@@ -179,8 +179,8 @@ impl Driver {
         {
             self.callers.introductions.drain(..).for_each(|asker| drop(asker.send(known.clone())));
         }
-        // Drop the unanswered queries from the learn port. The node replies to a query in the same iteration or not at all, except while it
-        // is holding messages back [WIRE-34].
+        // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it answers a query in the same loop
+        // iteration or never [WIRE-34].
         if !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
@@ -196,7 +196,7 @@ impl Driver {
         turned.stop
     }
 
-    /// Handles a message of another thread. Returns the reason if it ends the replica.
+    /// Handles a message from another thread. If the message stops the replica, returns the reason for the stop.
     fn read(&mut self, message: LoopMessage) -> Option<StopReason> {
         match message {
             LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),

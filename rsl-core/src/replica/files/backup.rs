@@ -38,7 +38,7 @@ pub fn write_state_backup(
     replace_backup(path, |file| file.write_state(decree, number, members, state))
 }
 
-/// Whether a backup may be written to `path`, so that a command can refuse before it takes a checkpoint.
+/// Checks that a backup may be written to `path`. This lets the caller reject a bad path before taking a checkpoint.
 ///
 /// # Errors
 /// When `path` is not a regular file, or belongs to a replica.
@@ -86,8 +86,8 @@ pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Resul
     restore_with_token(backup, own, members, "").map(drop)
 }
 
-/// Like [`restore_directory`], and returns the identity of the new set. Two restores of one backup for the same member ids have the
-/// same identity, unless their tokens differ.
+/// Like [`restore_directory`], and returns the identity of the new set. Two sets that are restored from the same backup with the same
+/// member ids get the same identity, unless `token` differs.
 ///
 /// # Errors
 /// Like [`restore_directory`].
@@ -113,7 +113,8 @@ fn fill_privately(
     fill(own).inspect(|_| make_private(own))
 }
 
-/// Finds the point at which a restore stops, in the logs that continue a backup. `logs` is their member directory. Changes no file.
+/// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the member directory that holds
+/// those entries. Changes no file.
 ///
 /// # Errors
 /// When the backup is damaged, or the logs do not lead from the backup to the restore point.
@@ -122,7 +123,7 @@ pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<Re
     RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 
-/// Like [`restore_with_token`], for the member `id` of a set whose history ends at `point`.
+/// Like [`restore_with_token`], but also restores the log entries up to `point`. `id` is the member whose directory is created.
 ///
 /// # Errors
 /// When the directory has files already, `id` is not among the members, or the logs have changed.

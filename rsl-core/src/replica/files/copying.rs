@@ -1,4 +1,4 @@
-//! Runs each of the [`Attempts`] to copy a state on its own thread. Both members and `rsl backup` use this module.
+//! Copies a state from a member, and runs each of the [`Attempts`] on its own thread. This module is used by replicas and by `rsl backup`.
 
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -9,7 +9,7 @@ use crate::node::Attempts;
 use crate::node::files::Watch;
 use crate::types::Instant;
 
-/// The pause between two polls of the attempts.
+/// The pause between two polls of the running copy attempts.
 const ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A function that requests the state from a source, and reads the response through [`Watch::reader`].
@@ -68,7 +68,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         self.attempts.standstill(Instant(0) + self.begun.elapsed())
     }
 
-    /// Whether no attempt runs.
+    /// Returns true if no copy attempt is running.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         self.threads.is_empty()

@@ -1,4 +1,4 @@
-//! The files of a replica on the operating system: backups, the threads of a copy, and the timer that paces checkpoints.
+//! File handling that uses the operating system: backups, the threads that copy a state, and the timer that paces checkpoints.
 
 mod backup;
 mod copying;

@@ -1,6 +1,7 @@
 //! Protects copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
 //!
-//! As in [`ToolDisk`], owners and permissions are changed through open files, because another user may put a link in the place of a name.
+//! As in [`ToolDisk`], owners and permissions are changed through open file handles and not by path, because another user could replace the
+//! file at that path with a link.
 
 use std::fs;
 use std::io;
@@ -11,13 +12,13 @@ use std::sync::{Arc, OnceLock};
 
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
-/// A disk that creates files which only their owner can open. A file is private from the moment of its creation, because a user who opened
-/// it while it was empty could read it later.
+/// A disk that creates files which only their owner can open. A file is private from the moment of its creation, because otherwise another
+/// user could open it while it is empty and read its contents later.
 #[derive(Debug)]
 pub enum PrivateDisk {
     /// Creates a single backup file, owned by the user of this process. The handle is kept, so that the file is never reopened by name.
     ForBackup(OnceLock<fs::File>),
-    /// For the files of members. It behaves like [`ToolDisk::Private`].
+    /// Creates the files of a member directory, in the same way as [`ToolDisk::Private`].
     ForMembers,
 }
 
@@ -88,7 +89,7 @@ fn open_directory(path: &Path) -> io::Result<fs::File> {
     if directory.metadata()?.is_dir() { Ok(directory) } else { Err(io::ErrorKind::NotADirectory.into()) }
 }
 
-/// Warns if any user of the machine can change the files of a member.
+/// Logs a warning if all users of the machine can change the files of a member.
 pub(crate) fn warn_if_public(directory: &Path) {
     #[cfg(unix)]
     if directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
@@ -108,14 +109,15 @@ pub fn make_private(directory: &Path) {
         open_directory(directory).and_then(|open| open.set_permissions(fs::Permissions::from_mode(0o700)));
     #[cfg(not(unix))]
     let closed = io::Result::Ok(());
-    // A failure is only a warning: the directory may be the root of a volume, whose owner has decided who may access it.
+    // If the permissions cannot be changed, only log a warning. The directory may be the root of a volume, whose owner has decided who may
+    // access it.
     if let Err(error) = closed {
         tracing::warn!(%error, directory = %directory.display(), "the directory keeps its permissions");
     }
 }
 
-/// Gives a new backup the owner and permissions of the file that it replaces. The new backup stays private if everybody had access to the
-/// earlier file, or if the earlier file's group cannot be kept.
+/// Gives a new backup the owner and permissions of the earlier file that it replaces. Only the owner gets access to the new backup if the
+/// earlier file was open to all users, or if its group cannot be kept.
 #[cfg(unix)]
 pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()> {
     let has_group = fchown(file, Some(earlier.uid()), Some(earlier.gid()))

@@ -29,8 +29,8 @@ pub(crate) struct AddressCheck {
 }
 
 impl AddressCheck {
-    /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to look up their names, and
-    /// reports the peers whose address stays different.
+    /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to look up their names, and logs
+    /// a warning for each peer that keeps using an unexpected address.
     pub(crate) fn heard(
         &mut self,
         now: Instant,
@@ -94,7 +94,7 @@ fn differs(known: &Node, own: &Node) -> bool {
     other_ip || known.rsl_port != own.rsl_port
 }
 
-/// The address, port and host name in the form of a member list.
+/// Formats the address and port of `node` as they are written in a member list, and adds the host name if there is one.
 fn place(node: &Node) -> String {
     let address = address_of(node);
     if node.host_name.is_empty() || node.ip.is_unspecified() {

@@ -31,8 +31,8 @@ impl Members {
         let (config, has_only_name) = (&shared.config, own.ip.is_unspecified() && !own.host().is_empty());
         Members {
             announces_address: has_only_name && config.known_by_certificate,
-            // Choosing a source address requires resolving this replica's own name. A ported service does not expect that call of
-            // ResolveNode.
+            // To choose a source address, the replica must resolve its own host name. Do not choose one for a ported service, which does
+            // not expect that call of `ResolveNode`.
             chooses_source: has_only_name
                 && config.local_ip(&own).is_unspecified()
                 && !config.legacy_main_thread,
@@ -87,7 +87,7 @@ impl Members {
         events: &mut Vec<NetEvent>,
     ) -> bool {
         if node.id == self.own.id {
-            // An IPv6 address is not announced, because its IPv4 stand-in is valid only in this process.
+            // Do not announce an IPv6 address. It is represented by a placeholder IPv4 address, which is valid only in this process.
             self.own_ip = Some(node.ip).filter(|ip| self.announces_address && real_ip(*ip).is_ipv4());
             if self.chooses_source {
                 net.set_own_addresses(now, self.resolver.addresses(node.id), events);

@@ -1,8 +1,8 @@
 //! The resolver thread: finds the addresses of peers without blocking other threads [PROTO-158].
 //!
-//! If a peer has both an address and a host name, the address is tried first. If nothing answers there, or the peer
-//! connects from another address, the address that the name resolves to is used instead. This needs no configuration
-//! change [HARD-104]. The addresses of a name are tried in turn, and one that works stays in use.
+//! If a peer has both an address and a host name, the address is tried first. If nothing answers there, or the peer connects from another
+//! address, the address that the name resolves to is used instead. This needs no configuration change [HARD-104]. If a name has several
+//! addresses, they are tried one after another, and the first that works is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -16,7 +16,7 @@ use crate::replica::shared::{LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
 use crate::types::{LogLimit, MemberId, Node};
 
-/// An unresolved peer is resolved again after this time [WIRE-4].
+/// How long to wait before retrying the look-up of a peer whose address was not found [WIRE-4].
 const RETRY: Duration = Duration::from_secs(1);
 /// The minimum interval between host name look-ups for a peer that also has a configured IP address. The limit is needed because both
 /// messages and connection failures trigger look-ups.
@@ -34,7 +34,8 @@ pub(crate) struct Resolver {
     state: Mutex<State>,
     kept: Addresses,
     pub(crate) changed: Signal,
-    /// Two threads look up peers. This lock ensures that the application gets one call at a time.
+    /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of them calls the application at
+    /// a time.
     pub(crate) turn: Mutex<Option<Box<LookUps>>>,
 }
 
@@ -43,7 +44,7 @@ struct State {
     wanted: BTreeMap<MemberId, Wanted>,
     /// The scheduled look-ups, as (time, peer). An entry is stale if `wanted` does not have the same time for that peer.
     attempts: BTreeSet<(Instant, MemberId)>,
-    /// The peers that were resolved earlier.
+    /// The latest look-up result for each peer that has been resolved.
     found: BTreeMap<MemberId, Found>,
     /// The entry that the application returned for each resolved peer. The map is cleared when the configuration changes.
     nodes: BTreeMap<MemberId, Node>,
@@ -57,9 +58,9 @@ struct State {
 
 #[derive(Debug)]
 struct Wanted {
-    /// The configured entry.
+    /// The peer's entry in the member list.
     node: Node,
-    /// The time of the next attempt.
+    /// When to next try to resolve the peer's address.
     at: Instant,
     cause: Cause,
 }
@@ -67,9 +68,9 @@ struct Wanted {
 /// Why a peer is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// A new configuration has taken effect. The resolver may keep the address in use.
+    /// A new configuration has taken effect. The resolver may keep using the peer's current address.
     Configured,
-    /// A connection on which the peer had answered has closed. The resolver may keep the address in use.
+    /// A connection on which the peer had answered has closed. The resolver may keep using the peer's current address.
     Closed,
     /// The address in use does not answer.
     Unreachable,
@@ -90,7 +91,7 @@ pub(crate) struct Found {
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
     named: Vec<Ipv4Addr>,
-    /// When the resolver last did an extra look-up of the host name, beyond its usual call to the application.
+    /// When the resolver last looked up the peer's host name. Its usual call to the application does not count.
     named_at: Option<Instant>,
 }
 
@@ -129,7 +130,7 @@ impl Resolver {
         self.put(node, Cause::Closed);
     }
 
-    /// All addresses that are known of a peer.
+    /// Returns all known addresses of a peer.
     pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
         let state = self.state.lock();
         let found = state.found.get(&member).filter(|found| !found.is_decided);
@@ -144,7 +145,7 @@ impl Resolver {
         }
     }
 
-    /// Whether the name was looked up recently.
+    /// Whether the host name of `member` was looked up within the last `NAME_PAUSE`.
     fn is_recent(&self, member: MemberId) -> bool {
         let named_at = self.state.lock().found.get(&member).and_then(|found| found.named_at);
         named_at.is_some_and(|at| at.elapsed() < NAME_PAUSE)
@@ -185,13 +186,13 @@ impl Resolver {
         Node { ip, learn_port: node.effective_learn_port(), ..node }
     }
 
-    /// Ends the thread after the current call.
+    /// Tells the resolver thread to end after its current look-up.
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
         self.changed.notify_one();
     }
 
-    /// The resolver thread. On a shared worker thread, it returns false instead of waiting.
+    /// The main function of the resolver thread. On a shared worker thread, it returns false instead of waiting for work.
     pub(crate) fn run(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) -> bool {
         loop {
             let (node, cause) = match self.next() {
@@ -310,7 +311,7 @@ impl Resolver {
         Some((Node { ip, ..resolved }, found))
     }
 
-    /// Waits until a peer is due, and schedules its next attempt.
+    /// Waits until it is time to look up a peer's address. Returns that peer, and schedules a retry of the look-up.
     fn next(&self) -> Next<(Node, Cause)> {
         let mut state = self.state.lock();
         loop {
@@ -355,13 +356,14 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
         _ if !all.contains(&used) => all.first().copied(),
         // Try the addresses in numerical order, because a name server may list them in a different order each time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
-        // Keep the current address. The source address of a message is adopted only if it is one of the peer's known addresses, as above.
+        // Keep the current address. An earlier match arm has already adopted a message's source address if it is one of the peer's known
+        // addresses.
         Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
     };
     chosen.unwrap_or(used)
 }
 
-/// Asks the application, or the built-in resolver.
+/// Asks the application for the address of `node`. Uses the built-in resolver if there is no `machine`.
 fn ask(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
     // Pass the effective learn port to the application, which may change it.
     let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };

@@ -1,4 +1,4 @@
-//! Connects the node's executor to the other threads of a replica, and names the files that the application sees.
+//! Connects the node's executor to the other threads of a replica, and builds the file paths that are passed to the application.
 
 use std::path::{Path, PathBuf};
 

@@ -7,15 +7,16 @@ use crate::types::{Decree, MemberId};
 /// What a primary knows about a member [PROTO-185] [PROTO-186]. A time is `None` if the event never happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHealth {
-    /// The member.
+    /// The id of the member that this entry describes.
     pub member: MemberId,
     /// Whether this entry describes the primary itself. The primary's entry comes last in the list.
     pub is_primary: bool,
     /// The last known state of the outgoing connection to the member.
     pub connected: bool,
-    /// The number of packets for the member whose sending has not finished.
+    /// The number of packets to this member that have not been completely sent yet.
     pub outstanding: u32,
-    /// When the third consecutive failure marked the member failed. The value stays after recovery.
+    /// When the member was marked as failed, which happens at the third consecutive failure. The value is not cleared when the member
+    /// recovers.
     pub failed_at: Option<SystemTime>,
     /// When the last send completed or failed.
     pub last_request_sent_at: Option<SystemTime>,

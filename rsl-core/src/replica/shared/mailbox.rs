@@ -37,7 +37,7 @@ pub(crate) enum LoopMessage {
     Order(Order, Sender<Result<(), String>>),
     /// A StatusQuery on the learn port [XFER-6].
     LearnQuery {
-        /// A connection number that no packet connection has.
+        /// The origin of the query. Its connection number differs from that of every connection on the packet port.
         from: Origin,
         /// The query.
         message: Message,
@@ -50,9 +50,9 @@ pub(crate) enum LoopMessage {
     Identity(std::io::Result<()>),
     /// The result of a check of the member directory.
     DirectoryChecked(Option<Box<crate::node::files::DirectoryCheck>>),
-    /// Adopt a first member set [PROTO-159].
+    /// Asks the loop to adopt the initial member list of a new set [PROTO-159].
     Bootstrap {
-        /// The members.
+        /// The initial members of the set.
         members: Arc<MemberSet>,
         /// How long to wait for the first primary to be elected.
         timeout: Duration,
@@ -88,7 +88,7 @@ pub(crate) enum LoopMessage {
     },
     /// Pause or resume the handling of messages and timers [PROTO-171].
     Pause(bool, Sender<()>),
-    /// Batches have become durable, or failed to.
+    /// The result of a log write: either the batches are now durable, or the write has failed.
     Logged(Result<Written, LogWriteError>),
     /// End the replica.
     Stop(StopReason),
@@ -103,7 +103,7 @@ pub(crate) type StartCopy = Box<dyn FnOnce() -> io::Result<()> + Send>;
 pub(crate) struct Ending {
     /// The callback thread. Any other thread must join it before calling `finish`.
     pub(crate) callbacks: ThreadGroup,
-    /// Makes the last callbacks.
+    /// Runs the final callbacks to the application.
     pub(crate) finish: Box<dyn FnOnce() + Send>,
 }
 

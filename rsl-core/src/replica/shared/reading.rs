@@ -1,4 +1,4 @@
-//! What the metrics show: the state of every replica of a runtime at one moment, read without stopping anything.
+//! Collects the data for the metrics: the state of every replica of a runtime at one moment. The replicas keep running meanwhile.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Weak};
@@ -21,10 +21,10 @@ use crate::types::{Decree, MemberId, Node, SetId};
 
 /// How long the collection of metrics waits for the loops of all replicas.
 const READING_TIMEOUT: Duration = Duration::from_secs(1);
-/// If the current log write has taken this long, the metrics do not query the disk for its free space.
+/// A log write that has been running this long counts as hanging. The metrics then do not query the disk for its free space.
 const HANGS: Duration = Duration::from_secs(1);
 
-/// The replicas that were started on a runtime and still have a handle.
+/// The replicas that were started on a runtime, and to which a handle still exists.
 #[derive(Default)]
 pub(crate) struct Replicas(Mutex<Vec<Registered>>);
 
@@ -33,7 +33,7 @@ struct Registered {
     current: Weak<ArcSwap<Shared>>,
 }
 
-/// The state of a replica.
+/// The state of one replica at one moment, as collected for the metrics.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) node: Arc<Node>,
@@ -45,11 +45,11 @@ pub(crate) struct Reading {
     pub(crate) executed: Decree,
     pub(crate) set_identity: Option<SetId>,
     pub(crate) totals: Totals,
-    /// Requests that no vote contains yet.
+    /// The number of requests that have not been put into a log entry yet.
     pub(crate) waiting_requests: u64,
     /// The total size in bytes of the requests that are accepted but not yet executed.
     pub(crate) unexecuted_bytes: u64,
-    /// Chosen decrees that are not executed.
+    /// The number of decrees that are committed but not yet executed.
     pub(crate) pending_decrees: u64,
     pub(crate) unwritten_bytes: u64,
     /// How long the current log write has been running.

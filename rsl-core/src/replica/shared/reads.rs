@@ -1,5 +1,5 @@
-//! Reads of the local state: fast reads, which name the decree that they need [PROTO-179..183], and consistent reads, whose
-//! decree the engine finds.
+//! Reads of the local state [PROTO-179..183]. Each read needs the state to have reached a certain decree. For a fast read, the caller
+//! supplies that decree. For a consistent read, the engine determines it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -16,12 +16,13 @@ use crate::settings::{ByteSize, Config};
 use crate::threads::{Next, Signal};
 use crate::types::Decree;
 
-/// The assumed overhead of a queued read. It makes the limit also hold for very many tiny reads.
+/// The bytes that each queued read is charged in addition to its payload. With this overhead, the queue's size limit also bounds the number
+/// of tiny reads.
 const OVERHEAD: u64 = 128;
 
 /// How a read is answered when the state is new enough, or when the read times out.
 pub(crate) enum Answer {
-    /// A callback of the application.
+    /// The read is answered by calling the application's callback with this payload and cookie.
     Callback { payload: Bytes, cookie: Cookie },
     /// A function to call with the result. It must return quickly, because any thread of the replica may call it.
     Call(Box<dyn FnOnce(Result<(), Refused>) + Send>),
@@ -42,7 +43,7 @@ impl fmt::Debug for Answer {
     }
 }
 
-/// An accepted read.
+/// A read request that the replica has accepted but not yet run.
 #[derive(Debug)]
 struct Read {
     /// The decree whose state the read needs.
@@ -57,11 +58,11 @@ struct Read {
 struct Queue {
     /// Reads that can run, in the order in which they became ready.
     ready: VecDeque<Read>,
-    /// Reads that wait for execution, by the decree that they need.
+    /// Fast reads that wait until execution reaches the decree that they need, keyed by (decree, read number).
     waiting: BTreeMap<(Decree, u64), Read>,
     /// Consistent reads that wait until their decree is completely executed.
     consistent: BTreeMap<(Decree, u64), Read>,
-    /// Consistent reads whose decree is not known yet, by number.
+    /// Consistent reads whose required decree is not known yet, keyed by read number.
     asked: BTreeMap<u64, Read>,
     /// An index of the reads in `waiting`, `asked` and `consistent`. It maps (deadline, read number) to the decree that the read needs.
     deadlines: BTreeMap<(Instant, u64), Decree>,
@@ -93,7 +94,7 @@ impl Queue {
         read
     }
 
-    /// Releases the space of a read that leaves the queue.
+    /// Subtracts the size of a removed read from the queue's byte count.
     fn release(&mut self, read: Read) -> Read {
         self.bytes -= size(read.answer.payload_len());
         read
@@ -110,7 +111,7 @@ fn deadline(timeout: Duration) -> Instant {
     now.checked_add(timeout).unwrap_or(now + Duration::from_secs(u64::from(u32::MAX)))
 }
 
-/// The queue of fast reads and the code of their threads.
+/// The queue of fast reads and the code that the reader threads run.
 ///
 /// Invariant: every accepted read ends in one execution or one abort [API-76].
 #[derive(Debug)]
@@ -273,8 +274,8 @@ impl FastReads {
             }
         }
         self.note_smallest(&queue);
-        // Wake a reader thread for waiting reads too, not only for ready reads. Their decree may have been executed just before
-        // `note_smallest`, and then the execution thread sends no wake-up.
+        // Wake a reader thread even if the reads are still waiting for their decree. That decree may have been executed just before the
+        // call of `note_smallest`, in which case the execution thread sends no wake-up.
         let for_readers = !queue.ready.is_empty() || !queue.consistent.is_empty();
         drop(queue);
         if for_readers {
@@ -300,7 +301,7 @@ impl FastReads {
         self.changed.notify_all();
     }
 
-    /// Refuses further reads, and ends the reader threads when no read can run [PROTO-168].
+    /// Refuses further reads. The reader threads end once no queued read is ready to run [PROTO-168].
     pub(crate) fn close(&self) {
         self.queue.lock().closed = true;
         self.changed.notify_all();
@@ -364,8 +365,8 @@ impl FastReads {
     fn next(&self) -> Next<Read> {
         let mut queue = self.queue.lock();
         loop {
-            // This thread stores the smallest decree before it reads the progress. The execution thread stores the
-            // progress before it reads the smallest decree. So at least one of them sees the other's change.
+            // This order prevents a lost wake-up. This thread stores `smallest`, the lowest decree that a read waits for, and then reads
+            // `progress`. The execution thread stores `progress` and then reads `smallest`. So at least one thread sees the other's change.
             self.note_smallest(&queue);
             let executed = self.progress.executed();
             while queue.waiting.first_key_value().is_some_and(|((at, _), _)| *at <= executed) {

@@ -26,7 +26,7 @@ use crate::types::{Instant, MemberId, Node};
 pub(crate) struct Clock(std::time::Instant);
 
 impl Clock {
-    /// The clock starts with this value, so that earlier times are representable.
+    /// The clock's initial value. It is above zero so that times before the start can be represented.
     const BEFORE: Duration = Duration::from_secs(24 * 3600);
 
     pub(crate) fn start() -> Clock {
@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     pub(crate) vote_payload: AtomicU64,
     /// The election delay that the application has set in place of the configured one. It survives a restart in place.
     changed_delay: Arc<Mutex<Option<Duration>>>,
-    /// Whether the application is being told that it is primary.
+    /// Whether the application is currently being notified that this replica has become primary.
     pub(crate) is_promoting: AtomicBool,
     /// The node named in the newest accepted ballot [PROTO-126].
     pub(crate) current_primary: Mutex<Option<Node>>,
@@ -139,7 +139,7 @@ pub(crate) enum Life {
     Reloaded,
     /// All threads have ended.
     Ended {
-        /// The reason.
+        /// Why the replica stopped.
         reason: StopReason,
         /// The engine's last state.
         last: Option<Box<Status>>,
@@ -236,7 +236,7 @@ impl Shared {
         }
     }
 
-    /// The timeouts for the learn ports of other replicas.
+    /// The timeouts for connections to the learn ports of other replicas.
     pub(crate) const fn learn_timeouts(&self) -> LearnTimeouts {
         let send = self.config.send_timeout;
         LearnTimeouts { connect: send, send, receive: self.config.receive_timeout }
@@ -266,7 +266,8 @@ impl Shared {
 
     /// Marks the replica as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
-        // The given stop reason may be out of date. For example, the application may have failed in its final callbacks, or during startup.
+        // Update `reason`, which may be out of date. For example, the application may have failed in its final callbacks, or during
+        // startup.
         let reason = match (reason, self.failure()) {
             (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
                 if self.service.is_abandoned() =>
@@ -285,7 +286,8 @@ impl Shared {
         self.watchers.take().into_iter().for_each(|watcher| watcher(reason.clone()));
     }
 
-    /// Records that the replica has restarted in place. Returns the watchers, which move to the new `Shared`.
+    /// Records that the replica has restarted in place. Returns the callbacks that wait for the replica to end, so that the caller can move
+    /// them to the new `Shared`.
     pub(crate) fn reloaded(&self) -> Vec<Watcher> {
         *self.life.lock() = Life::Reloaded;
         self.ended.notify_all();

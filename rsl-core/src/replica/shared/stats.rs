@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 use super::histogram::{Sizes, Times};
 use crate::types::{Decree, Instant};
 
-/// The changes of the counters since the previous snapshot [API-29] [API-30]. Times are exact to the microsecond
-/// [HARD-526].
+/// How much each counter has changed since the statistics were last taken [API-29] [API-30]. Times are exact to the microsecond [HARD-526].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// The length of the period.
+    /// The length of the period that these statistics cover.
     pub capture_time: Duration,
-    /// The increase of the current sequence number. Empty decrees count too.
+    /// The number of log entries executed in this period, including empty ones. It is measured as the increase of the current sequence
+    /// number.
     pub decrees_executed: u64,
     /// Reads of votes for later execution, and files sent on the learn port.
     pub log_reads: Span,
@@ -30,7 +30,7 @@ pub struct Stats {
     pub sync_time: Duration,
     /// The time from submitting the first waiting request until the loop passes all waiting requests to the engine.
     pub queueing: Span,
-    /// The time from choosing a decree until its execution starts.
+    /// The time from the commit of a log entry until its execution starts.
     pub execution_wait: Span,
     /// The time for executing a decree, callbacks included.
     pub executing: Span,
@@ -40,7 +40,7 @@ pub struct Stats {
     pub messages_out: u64,
 }
 
-/// The count, size and duration of an operation.
+/// The count, total size and duration of the operations of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     /// The number of operations.
@@ -62,11 +62,12 @@ impl Span {
     }
 }
 
-/// Everything counted since the start. Unlike taking a snapshot, reading the totals resets nothing.
+/// The statistics totals since the replica started. Reading them resets nothing, whereas the method `snapshot` starts a new statistics
+/// period.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) queueing: Times,
-    /// Writing and syncing the log.
+    /// The durations of log writes, including the sync.
     pub(crate) log_writes: Times,
     pub(crate) log_bytes: u64,
     pub(crate) voting: Times,
@@ -139,13 +140,13 @@ impl Counters {
         self.spans.lock().period.log_reads.add(bytes, took);
     }
 
-    /// Counts one write and sync of the log. It took `took` and contained votes of these sizes.
+    /// Counts one write and sync of the log. `took` is the duration, and `vote_bytes` gives the size of each log entry that was written.
     pub(crate) fn log_written(&self, vote_bytes: impl Iterator<Item = u64>, took: Duration) {
         let mut spans = self.spans.lock();
         spans.log_writes.took(took);
         spans.period.syncs += 1;
         spans.period.sync_time += took;
-        // The votes share one sync, so its duration is counted for the first vote only.
+        // The log entries share one sync, so count the sync's duration only for the first entry.
         let mut share = took;
         for bytes in vote_bytes {
             spans.log_bytes += bytes;

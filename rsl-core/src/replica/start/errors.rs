@@ -63,13 +63,14 @@ pub enum StartError {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The member set or this node cannot be used in this version.
+    /// The member list or this replica's own entry is not valid in the configured protocol version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// This error is never returned. It describes packet port 65535, which has no default learn port; such a replica starts with a warning.
+    /// The packet port is 65535, so there is no default learn port. This error is never returned, because such a replica starts with a
+    /// warning.
     #[error("the default learn port, RSL port + 1, is above 65535")]
     NoLearnPort,
-    /// Up to version 3 the caller must give a member list [API-46].
+    /// The caller gave no member list, but protocol versions up to 3 require one [API-46].
     #[error("protocol version {0} needs a member list")]
     NeedsMembers(ProtocolVersion),
     /// The directory holds earlier state, but no member list, and the caller has given none [API-46].
@@ -90,7 +91,7 @@ pub enum StartError {
     /// The replica cannot listen on the learn port.
     #[error("cannot listen on the learn port: {0}")]
     ListenLearn(io::Error),
-    /// The replica cannot open the local socket of the setting `admin`.
+    /// The replica cannot open the local socket that the setting `admin` names.
     #[error("cannot open {0}")]
     AdminSocket(io::Error),
     /// A thread could not be created.
@@ -102,7 +103,8 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The title of the legacy notification for this failure [API-46]. Failures that legacy does not have get titles of their own.
+    /// Returns the title under which the legacy library reports this failure [API-46]. Failures that do not exist in the legacy library
+    /// have new titles.
     #[must_use]
     pub const fn title(&self) -> &'static str {
         match self {

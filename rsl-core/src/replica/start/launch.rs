@@ -96,7 +96,7 @@ impl Replica {
     }
 }
 
-/// Everything needed to start the replica, for the first time or in place [PROTO-169].
+/// Everything that is needed to start the replica, or to restart it in place [PROTO-169].
 #[derive(Clone)]
 pub(crate) struct Launcher {
     pub(crate) setup: Setup,
@@ -153,7 +153,7 @@ impl Reload for Launcher {
     }
 }
 
-/// Restores, listens, and starts all threads.
+/// Restores the replica's state, opens its ports, and starts all its threads.
 fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
     let config = &setup.config;

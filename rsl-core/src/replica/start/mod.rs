@@ -1,4 +1,4 @@
-//! Starts a replica, for the first time or in place, and replays a directory.
+//! Starts a replica, restarts it in place, or replays the log of a member directory offline.
 
 mod errors;
 mod launch;

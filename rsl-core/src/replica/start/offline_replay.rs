@@ -1,4 +1,4 @@
-//! Replay mode: an application executes the history of a directory, without ports, threads or writes.
+//! Offline replay: the application executes the log of a member directory. The replay opens no ports, starts no threads and writes nothing.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -16,14 +16,13 @@ use crate::storage::{Disk, OsDisk, Replayed, offline_replay, save_offline_replay
 use crate::types::{Decree, MemberId, Node, ProtocolVersion};
 
 impl Replica {
-    /// Loads the newest usable checkpoint of `directory` at or below decree `max`, and executes the later decrees up
-    /// to `max` [API-57] [API-58]. It stops earlier if the logs do not prove more decrees to be chosen;
-    /// [`current_sequence_number`] returns the last executed one. All callbacks run on this thread: `load_state`,
-    /// execution without cookies, and `notify_configuration_changed`. The replay takes no lock and writes nothing, so
-    /// it also works on a read-only copy.
+    /// Loads the newest usable checkpoint of `directory` at or below decree `max`, and executes the later decrees up to
+    /// `max` [API-57] [API-58]. The replay stops earlier if the logs do not show that the next decree is committed.
+    /// [`current_sequence_number`] returns the last executed decree. All callbacks run on this thread: `load_state`, execution without
+    /// cookies, and `notify_configuration_changed`. The replay takes no lock and writes nothing, so it also works on a read-only copy.
     ///
-    /// The returned replica has already ended. Its `current_sequence_number` and `configuration` describe the final
-    /// state. If `max` is 0, nothing is executed [API-59].
+    /// The returned replica has already ended. Its `current_sequence_number` and `configuration` describe the final state. If `max` is 0,
+    /// nothing is executed [API-59].
     ///
     /// [`current_sequence_number`]: Replica::current_sequence_number
     ///
@@ -38,12 +37,12 @@ impl Replica {
         run(&disk, directory, max, machine).map(|(replica, _)| replica)
     }
 
-    /// Like [`replay`](Replica::replay), and then writes the state to the directory `into` as the checkpoint of
-    /// decree `named`, whatever its actual decree [API-60] [STOR-69]. If `max` is 0 there is no state to write.
+    /// Like [`replay`](Replica::replay), but then writes the state as a checkpoint to the directory `into`. The checkpoint is labelled with
+    /// decree `named`, regardless of the decree that the state has reached [API-60] [STOR-69]. If `max` is 0, there is no state to write.
     ///
     /// # Errors
-    /// Like [`replay`](Replica::replay), and when `named` is 0, `into` is empty or `directory` itself, or the
-    /// checkpoint cannot be written.
+    /// Like [`replay`](Replica::replay). Also fails if `named` is 0, if `into` is an empty path or equals `directory`, or if the checkpoint
+    /// cannot be written.
     pub fn replay_to_checkpoint(
         directory: &Path,
         max: Decree,
@@ -51,7 +50,8 @@ impl Replica {
         into: &Path,
         machine: &Arc<dyn StateMachine>,
     ) -> Result<Replica, ReplayError> {
-        // The paths are compared as text, as legacy does. Legacy adds a missing separator at the end.
+        // Compare the paths as text, as the legacy library does. Ignore trailing separators, because the legacy library appends one if it
+        // is missing.
         let text = |path: &Path| path.to_string_lossy().trim_end_matches(std::path::is_separator).to_owned();
         if named == Decree::ZERO || into.as_os_str().is_empty() || text(into) == text(directory) {
             return Err(ReplayError::Output);

@@ -63,7 +63,8 @@ fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
     }
 }
 
-/// Starts all threads. The spawner creates those that run callbacks, in the legacy order [API-51].
+/// Starts all threads of a replica. The `ThreadSpawner` creates the threads that run callbacks, in the same order as in the legacy
+/// library [API-51].
 pub(crate) fn spawn(
     launcher: &Launcher,
     shared: &Arc<Shared>,

@@ -1,8 +1,8 @@
 //! Computes the digest of a state, and checks in the same pass whether JSON can represent the state [V7-60].
 //!
-//! Logs hold the digest, so any change of the algorithm needs a new [`SCHEME`](super::SCHEME). In general, values with the same JSON have
-//! the same digest. The exception is the order of a sequence, which is hashed only if the state stores the sequence in a standard list,
-//! such as a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
+//! Digests are stored in the log, so any change of the algorithm needs a new version number in [`SCHEME`](super::SCHEME). In general,
+//! values with the same JSON have the same digest. The exception is the order of a sequence, which is hashed only if the state stores the
+//! sequence in a standard list, such as a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -18,7 +18,7 @@ use crate::replicated::print::mix;
 /// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a text.
 const JSON_NUMBER: &str = "$serde_json::private::Number";
 
-/// The format that a state needs.
+/// The format in which a state must be saved so that it loads correctly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Form {
     #[default]
@@ -34,7 +34,7 @@ pub(super) struct Survey {
     pub(super) hash: u64,
     pub(super) form: Form,
     pub(super) depth: u32,
-    /// The field, if any, in which the pass has skipped a value that is nested too deeply.
+    /// If the traversal of the state skipped a value because it is nested too deeply, the name of the field that contains the value.
     pub(super) too_deep: Option<&'static str>,
 }
 
@@ -215,7 +215,8 @@ struct Hasher<'a> {
     type_name: &'static str,
     /// Whether the value is stored in the state itself. Otherwise it may be a temporary that a `Serialize` implementation has made.
     is_stored: bool,
-    /// The value is inside an internally tagged enum, or a struct with `#[serde(flatten)]`.
+    /// Whether the value is inside an internally tagged enum or inside a struct with `#[serde(flatten)]`. Serde buffers such values when it
+    /// deserializes them.
     is_buffered: bool,
     /// The value is directly inside a `Some`.
     is_some: bool,
@@ -230,8 +231,8 @@ impl<'a> Hasher<'a> {
         Hasher { is_stored, ..self }.lent(value)
     }
 
-    /// Hashes a value like `nested`, but skips the test for temporaries. The test would misjudge the items of a collection, which `serde`
-    /// passes through temporary references.
+    /// Hashes a value like `nested`, but does not check whether the value is a temporary made by a `Serialize` implementation. That check
+    /// would misjudge the items of a collection, which `serde` passes through temporary references.
     #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
@@ -278,17 +279,18 @@ impl<'a> Hasher<'a> {
     }
 }
 
-/// A value with several parts.
+/// Hashes a compound value, such as a struct, a list or a map, one element at a time.
 struct Parts<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
     has_order: bool,
-    /// The hash of the parts is kept in `list` if their order matters, and in `sum` otherwise.
+    /// The combined hash of the value's elements, if their order matters. Otherwise `sum` holds that hash.
     list: List,
     sum: u64,
     /// The hash of the map key whose value comes next, and whether that key is the name of a field.
     key: (u64, bool),
-    /// Whether the value is a collection of the standard library. Its items then inherit `is_stored` from the collection.
+    /// Whether the value is a collection of the standard library. If such a collection is part of the state rather than a temporary
+    /// (`is_stored`), so are its items.
     lends: bool,
 }
 

@@ -19,7 +19,7 @@ use serde::{Deserializer, Serialize};
 use self::digest::{Form, Survey};
 use super::StoreResult;
 
-/// See [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 had scheme 0.
+/// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 used version 0.
 pub const SCHEME: u32 = 2;
 
 /// The first bytes of a state that is saved as CBOR. The nesting depth of the state follows them.
@@ -29,24 +29,25 @@ const MAX_DEPTH: u32 = 4096;
 /// The greatest nesting depth that `serde_json` reads. An ordinary stack is enough for this depth.
 const JSON_DEPTH: u32 = 127;
 const STACK_PER_LEVEL: usize = 32 << 10;
-/// The size limit for checking the initial state at startup. The check holds three copies of the state in memory.
+/// The size of the largest initial state that is checked at startup. The limit is needed because the check holds three copies of the state
+/// in memory.
 const MAX_CHECKED: usize = 1 << 20;
 
 /// The `serde_json` functions that read and write one type.
 #[derive(Debug)]
 pub struct Json<T> {
-    /// Writes a value.
+    /// Writes a value as JSON.
     pub write: fn(&mut BufWriter<&mut dyn Write>, &T) -> io::Result<()>,
-    /// Reads a new value.
+    /// Parses JSON bytes into a new value.
     pub parse: fn(&[u8]) -> io::Result<T>,
-    /// Reads a value with [`read_into`].
+    /// Reads JSON into an existing value, using [`read_into`].
     pub read: fn(BufReader<&mut dyn Read>, &mut T) -> io::Result<()>,
 }
 
 #[derive(Debug)]
 struct Error {
     why: String,
-    /// The outermost field names on the path to the value that caused the error.
+    /// The path to the value that caused the error, as field names. Only the outermost four are kept.
     fields: Vec<&'static str>,
 }
 
@@ -103,7 +104,7 @@ fn survey(state: &(impl Serialize + Sync)) -> io::Result<Survey> {
     }
 }
 
-/// The digest of a state. It leaves out what is too deep to be saved.
+/// The digest of a state. It leaves out values that are nested too deeply to be saved.
 ///
 /// # Errors
 /// When the state's `Serialize` fails.

@@ -1,7 +1,7 @@
 //! Writes a state as CBOR, in the shape that it would have in JSON.
 //!
-//! `ciborium` has a serializer of its own. Like JSON, that serializer writes `Some(None)` as `None`, so only the crate's lower layer is
-//! used.
+//! Only the low-level encoder of `ciborium` is used. The crate's own serializer is unsuitable because, like JSON, it writes `Some(None)` as
+//! `None`.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! Checks that the state and the batch alone decide each result.
+//! Checks that the result of applying a batch depends only on the state and the batch.
 
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime};
@@ -43,9 +43,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         state.or_else(answer).or_else(digest).map_or(Ok(()), |flaw| Err(flaw.at(when)))
     }
 
-    /// Records the batches again with shifted timestamps, so that the first alarm falls just after this recording by the machine's clock.
-    /// An application that reads that clock then gives different results in a later repetition. Returns `None` if there is no alarm, or if
-    /// the shift would move the time backwards.
+    /// Records the batches again with shifted timestamps, so that the system clock reaches the application's first alarm time just after
+    /// the recording ends. An application that wrongly reads the system clock then gives different results when the batches are replayed.
+    /// Returns `None` if there is no alarm, or if the shift would move the time backwards.
     pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
         let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
         let mut lead = 2 * self.took;
@@ -61,12 +61,13 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
                 moved.later = second.system() + Duration::from_secs(1);
                 return Ok(Some(moved));
             }
-            // The machine was busy, so the recording ended after the alarm time. Try again with a later alarm.
+            // The computer was so busy that the application's alarm time passed before all batches were recorded. Try again with a later
+            // alarm.
             lead += 2 * moved.took;
         }
     }
 
-    /// Members sync and save at different positions, so neither `sync` nor `save` may change the state.
+    /// Checks that neither `sync` nor `save` changes the state. This matters because the members call them at different log positions.
     pub(super) fn check_pauses(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotDeterministic, "a call of `sync` or `save`", |subject, _| {
             subject.sync()?;

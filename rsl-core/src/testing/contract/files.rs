@@ -6,7 +6,7 @@ use std::{fs, io};
 
 /// The size of the largest store that is copied. The limit is needed because several copies are in memory at once.
 const MOST_BYTES: u64 = 32 << 20;
-/// The maximum number of copies that one series keeps.
+/// The maximum number of copies of a store's files that one `Series` keeps.
 const MOST_COPIES: usize = 12;
 
 /// The contents of each file, by path. A directory has the value `None`.
@@ -51,7 +51,7 @@ impl Files {
     }
 }
 
-/// The different contents that a directory has had, in order.
+/// A series of copies of a directory, oldest first. Each copy differs from the previous one.
 #[derive(Default)]
 pub(super) struct Series(pub(super) Vec<Files>);
 

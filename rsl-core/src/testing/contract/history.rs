@@ -2,7 +2,8 @@
 //!
 //! After `RSLHIST1`, each step has five fields: a log entry, a checkpoint of the state after it, the decree, the digest and the answers. A
 //! field is its length (8 bytes) and its content, and is empty if the step lacks it. The file ends with a checksum of all earlier bytes.
-//! The digest of a state helper such as `json_state!` is followed by its scheme (4 bytes), unless the scheme is 0.
+//! The digest of a state helper such as `json_state!` is followed by the version of the digest algorithm (4 bytes), unless that version
+//! is 0.
 
 use std::io;
 
@@ -74,12 +75,12 @@ impl<'a> Step<'a> {
         Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect() })
     }
 
-    /// The recorded digest, unless it was computed with another digest scheme than `subject` uses.
+    /// Returns the recorded digest, unless `subject` uses a different version of the digest algorithm.
     fn digest_for<A: Replicable>(&self, subject: &Subject<A>) -> Option<u64> {
         self.digest.filter(|_| subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme))
     }
 
-    /// Checks that `subject` has the recorded digest. A later build may start to provide a digest, but must not stop providing it.
+    /// Checks that `subject` has the recorded digest. A later build of the application may add a digest, but must not remove it.
     fn compare<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
         let is_same = self.digest_for(subject).is_none_or(|digest| subject.digest() == Some(digest));
         if is_same {
@@ -121,7 +122,7 @@ pub(in crate::testing) fn record_history<A: Replicable>(
     Ok(bytes)
 }
 
-/// Replays a history file. The outer error means that `bytes` is not a valid history file.
+/// Replays a history file, which holds recorded batches and their results. The outer error means that `bytes` is not a valid history file.
 pub(in crate::testing) fn check_history<A: Replicable>(
     origin: &Origin<A>,
     bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Checks that `load` restores what `save` or a snapshot has written, including the alarm.
+//! Checks that `load` restores the state that `save` or a snapshot has written, including the time of the application's next alarm.
 
 use std::fmt::Debug;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -56,8 +56,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
-        // A busy machine may exceed `patience` now and then. So snapshots count as blocking only if the batches time out after every
-        // snapshot.
+        // On a busy computer, the batches may occasionally take longer than `patience`. So report that snapshots block batches only if the
+        // batches time out after every snapshot.
         let (patience, mut always_blocks) = (Duration::from_secs(1) + 2 * self.took, true);
         self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
             let Some(snapshot) = subject.snapshot()? else {
@@ -86,8 +86,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Like [`disturbed`](Self::disturbed), with `restore` as the disturbance. `restore` must keep all applied batches and the
-    /// application's alarm.
+    /// Replays the recorded batches like [`disturbed`](Self::disturbed), and calls `restore` every few batches. Checks that `restore` loses
+    /// neither an applied batch nor the application's alarm.
     pub(super) fn restored(
         &self,
         flaw: fn(String) -> Flaw,
@@ -111,8 +111,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Checks that it was harmless to lose the alarm at time `lost` in a restore. For example, the alarm may belong to a lease that was
-    /// renewed. The check fails only if the state stays unchanged until just before `lost`, and then changes when the time passes `lost`.
+    /// After a load or a restart, the application no longer reports its alarm for the time `lost`. Checks that this is harmless, as it is
+    /// when the alarm belonged to a lease that has been renewed. The check fails only if the state stays unchanged until just before
+    /// `lost`, and then changes when the time passes `lost`.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
         let view_at = |batch, time| {

@@ -13,16 +13,16 @@ use crate::testing::Flaw;
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Header, Vote, VoteContent};
 
-/// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first batch is long, because `view`
-/// is first called after it and may expect a non-empty state.
+/// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first batch is long, because the
+/// test's `view` function, which first runs after that batch, may expect a non-empty state.
 const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
 /// The total number of commands in all batches.
 pub(in crate::testing) const COMMANDS: usize = 72;
-/// The number of batches between two disturbances.
+/// The number of batches that a check applies between two disturbances, such as restarts or loads.
 pub(super) const STRIDE: usize = 5;
 /// One second in microseconds, the unit of the log's timestamps.
 pub(super) const SECOND: u64 = 1_000_000;
-/// An alarm more than a month ahead may stand for "never", so no batch advances the time to such an alarm.
+/// The farthest that a batch advances the time to reach an alarm. An alarm more than a month ahead may stand for "never".
 const FARTHEST: u64 = 31 * 86_400 * SECOND;
 
 pub(super) const OTHER_DIGEST: &str = "another digest, although the view shows the same";
@@ -38,24 +38,27 @@ pub(super) struct Step<V> {
 }
 
 impl<V> Step<V> {
-    /// The application's alarm time after this batch, if a later batch can advance the time that far.
+    /// Returns the application's alarm time after this batch, if that time is in the future and at most `FARTHEST` ahead.
     pub(super) fn pending_alarm(&self) -> Option<Time> {
         self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= FARTHEST)
     }
 }
 
-/// The batches and results of an undisturbed run. A position in the run is the number of batches applied so far.
+/// The batches of commands, and the results of applying them without any faults. A position in the recording is the number of batches
+/// applied so far.
 pub(super) struct Recording<'a, A, V> {
     pub(super) origin: &'a Origin<A>,
     commands: &'a [Vec<u8>],
     pub(super) view: &'a dyn Fn(&A) -> V,
     pub(super) steps: Vec<Step<V>>,
     pub(super) took: Duration,
-    /// The wall-clock time one second after the recording ended. From then on, even a clock in whole seconds has changed.
+    /// The wall-clock time one second after the recording ended. From then on, even a clock that counts only whole seconds shows a
+    /// different time than during the recording.
     pub(super) later: SystemTime,
 }
 
-/// Builds the log entry for a batch. Every second command gets a new client id, so that the store must keep several entries of `Notes`.
+/// Builds the log entry for a batch. Every second command gets a new client id, so that the library's metadata (`Notes`) has several
+/// entries for the store to keep.
 pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
     let request = |(index, command): (u64, &Vec<u8>)| {
         let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
@@ -91,8 +94,9 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
 }
 
 impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
-    /// Makes the first recording. Its timestamps start at the machine's time, and the gaps between them grow from a millisecond to half a
-    /// minute. An empty batch is applied at the application's alarm time, so that items expire whatever their lifetime is.
+    /// Applies the commands for the first time and records the results. The timestamps start at the current system time, and the gaps
+    /// between them grow from a millisecond to half a minute. An empty batch is applied at the application's alarm time, so that items
+    /// expire whatever their lifetime is.
     pub(super) fn first(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -107,7 +111,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         })
     }
 
-    /// Records the same batches again, the first one at `start`.
+    /// Records the same batches again, with timestamps shifted so that the first batch has the time `start`.
     pub(super) fn again(&self, start: Time) -> Result<Self, Flaw> {
         Recording::record(self.origin, self.commands, self.view, &|steps, _| {
             Time(start.0 + (self.steps[steps.len()].time.0 - self.steps[0].time.0))
@@ -144,7 +148,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         (0..=self.steps.len()).find(|at| self.origin.decree(*at) == subject.core.decree())
     }
 
-    /// The position `batches` batches after `at`, capped at the end of the recording.
+    /// Returns the position in the recording that is reached after `batches` more batches, starting from `at`. It is capped at the end of
+    /// the recording.
     pub(super) fn after(&self, at: usize, batches: usize) -> usize {
         self.steps.len().min(at + batches)
     }

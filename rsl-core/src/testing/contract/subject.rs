@@ -28,7 +28,8 @@ pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
     Ok(result.expect("the body has returned"))
 }
 
-/// A temporary directory that holds a store in a subdirectory, because an application may put files beside its store.
+/// A temporary directory for one store. The store is in a subdirectory, so that files which the application puts beside the store are also
+/// inside the temporary directory.
 pub(super) struct Home(TempDir);
 
 impl Home {
@@ -41,10 +42,10 @@ impl Home {
     }
 }
 
-/// Makes copies of the application.
+/// A factory for instances of the application under test, which all start from the same state.
 pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) open: Open<A>,
-    /// Reads one entry of the `Notes` in the store. `None` for a state in memory, which has no `Notes`.
+    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps its state in memory.
     pub(in crate::testing) note: Option<ReadNote<A>>,
     /// The directory for the stores.
     pub(in crate::testing) parent: PathBuf,
@@ -121,7 +122,8 @@ impl<A: Replicable> Origin<A> {
         Ok(subject)
     }
 
-    /// Loads `bytes`, which hold the state after the given number of batches. An error of `load` counts as `flaw`.
+    /// Loads `bytes`, which hold the state after the given number of batches. If loading fails, `flaw` turns the error message into the
+    /// `Flaw` to return.
     pub(super) fn load(
         &self,
         subject: &Subject<A>,

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::DiskFile;
 use crate::format::ReadAt;
 
-/// A file whose syncs all fail after the first failure.
+/// A log file on which every sync fails once one sync has failed.
 ///
-/// The system reports lost writes to one caller only. The other caller would assume that the log is durable, and discard the journal's copy
-/// of the records [HARD-63].
+/// Both the replica and the journal sync this file, but the operating system reports lost writes to only one of them. The other would then
+/// assume that the log is durable, and discard the journal's copy of the entries [HARD-63].
 pub(crate) struct JournaledLog {
     file: Arc<dyn DiskFile>,
     /// The error of the first failed sync. The mutex is held during each sync, so that no other sync can succeed before a failure is

@@ -1,4 +1,4 @@
-//! Reads the files of a journal. Only the last block of a process may be incomplete; anything else that is missing is damage.
+//! Reads the files of a journal. Only the last block that each process wrote may be incomplete. Any other missing data counts as damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,12 +13,12 @@ use crate::{Disk, DiskFile, OpenMode};
 
 /// The suffix of journal files. The number before it only makes the name unique.
 pub(super) const SUFFIX: &str = ".journal";
-/// The empty file that exists while the files of a damaged journal are set aside.
+/// The name of an empty marker file. The marker exists while the renaming of a damaged journal's files is in progress.
 pub(super) const UNFINISHED: &str = "damaged";
 /// The length of the head of a block. The head shows that a block is present, and which journal file it belongs to.
 pub(super) const HEAD: usize = 16;
-/// How often a journal is read before it counts as damaged. Tools and restarting replicas read a journal that is in use, and a concurrent
-/// switch of files can look like damage.
+/// How many times a journal is read before it counts as damaged. Tools and restarting replicas read a journal that is in use, and a
+/// concurrent switch of files can look like damage.
 const ATTEMPTS: usize = 3;
 
 /// Everything in a journal.
@@ -26,11 +26,12 @@ const ATTEMPTS: usize = 3;
 pub(super) struct Contents {
     /// The journal files, grouped by the process that wrote them, oldest process first. The first group holds the unused files.
     pub(super) processes: Vec<Process>,
-    /// The number of the newest file; 0 without one.
+    /// The number of the newest journal file, or 0 if there is none.
     pub(super) newest: u64,
-    /// Whether damaged files were set aside at some time.
+    /// Whether this journal was ever found damaged, which is shown by files that a repair has renamed.
     pub(super) was_damaged: bool,
-    /// The entries of each run that did not end cleanly, in the order of writing. A run lasts from a replica's start to its stop.
+    /// The journal entries of each replica that did not stop cleanly, in the order in which they were written. A key identifies one replica
+    /// from its start to its stop.
     pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
 }
 
@@ -38,8 +39,8 @@ pub(super) struct Contents {
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) files: Vec<PathBuf>,
-    /// The keys of all records in these files. A key identifies one replica from its start to its stop. `ended` holds the keys that these
-    /// files mark as no longer needed.
+    /// The keys of all journal records in these files. A key identifies one replica from its start to its stop. The next field, `ended`,
+    /// holds the keys whose records are marked as no longer needed.
     pub(super) runs: BTreeSet<JournalKey>,
     pub(super) ended: BTreeSet<JournalKey>,
 }
@@ -84,8 +85,8 @@ impl Contents {
         };
         let mut process = Process::default();
         for (path, file) in unused {
-            // This file looks unused. But the last journal file that a process wrote is never recycled. So if a block here carries the
-            // number of such a file, this file is damaged.
+            // This file has no valid first block, so it looks as if it were new or erased for reuse. But the last journal file that a
+            // process wrote is never reused. If a later block shows that this is such a last file, the first block is damaged.
             if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
@@ -115,8 +116,8 @@ impl Contents {
     /// number in `mark`.
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
-        // Without a journal id, file numbers cannot be compared, because such a journal stays empty until its first record. Accept the
-        // journal unless it was damaged.
+        // An id of 0 means that the journal was created without an id. Such a journal stays empty until its first record, so it may have no
+        // file number to compare. Accept it unless it was damaged.
         if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
@@ -131,7 +132,7 @@ pub(super) fn name_of(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_suffix(SUFFIX)?.parse::<u32>().ok().map(u64::from)
 }
 
-/// A file that begins with a complete block.
+/// A journal file that has been used, which means that it begins with a complete block.
 struct UsedFile {
     path: PathBuf,
     size: u64,
@@ -198,7 +199,7 @@ struct Block {
     entries: Vec<JournalEntry>,
 }
 
-/// The block at `offset`, if there is a complete one with a wanted file number.
+/// Returns the block at `offset`, if it is complete and `wanted` accepts the journal file number stored in it.
 fn block_at(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Block>> {
     let mut head = [0; HEAD];
     let count = file.read_at(offset, &mut head)?;

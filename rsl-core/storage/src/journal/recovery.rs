@@ -1,4 +1,4 @@
-//! Finds the journal of a data directory, and repeats the writes that are missing from the directory's logs.
+//! Finds the journal of a data directory, and replays the writes that are missing from the directory's logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,14 +28,14 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    /// Immediately deletes the files that no replica needs for its recovery.
+    /// Takes over the journal files that earlier processes have left, and deletes those that no replica needs for its recovery.
     pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
         let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
         earlier.delete_unneeded(disk)?;
         Ok(earlier)
     }
 
-    /// Notes that all records with this key are now in the logs of their data directory.
+    /// Marks the journal records with this key as recovered: they have all been written to the logs of their data directory.
     fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
         self.contents.runs.remove(&key);
         self.recovered.push(key);
@@ -59,22 +59,23 @@ impl EarlierRuns {
             .flat_map(|process| process.runs.iter().copied())
             .collect();
         for process in processes.iter_mut().rev().filter(|process| !is_needed(process)) {
-            // Delete the newest file first, and sync each deletion. After a crash, a file without its predecessor would look like damage.
+            // Delete the newest file first, and sync each deletion. Otherwise a crash could leave a file without its predecessor, which
+            // would look like damage.
             while let Some(path) = process.files.last() {
                 disk.remove(path)?;
                 process.files.pop();
                 disk.sync_dir(&self.directory)?;
             }
-            // The deleted files marked these keys as obsolete, but the remaining files still hold records with these keys. Queue the keys,
-            // so that the journal marks them as obsolete again.
+            // The deleted files held the markers that declared these journal keys obsolete, but the remaining files still hold records with
+            // these keys. Queue the keys, so that the journal writes the markers again.
             self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
     }
 }
 
-/// The path of `journal` as seen from `directory`, so that both can be moved together. Both paths are absolute, or both are
-/// relative to the same place.
+/// Returns the path of `journal` relative to `directory`, so that the two directories can be moved together. The arguments must both be
+/// absolute, or both be relative to the same directory.
 #[must_use]
 pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
     let (from, to): (Vec<_>, Vec<_>) = (directory.components().collect(), journal.components().collect());
@@ -140,7 +141,7 @@ pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> 
 /// The journal entries that a replica wrote since its last start, grouped by log.
 type Entries = BTreeMap<Decree, Vec<JournalEntry>>;
 
-/// Reads what the journal contains for `directory`. `None` if it needs no journal.
+/// Reads the journal entries that belong to `directory`. Returns `None` if the directory needs no journal.
 fn entries_of(
     disk: &dyn Disk,
     directory: &Path,
@@ -172,7 +173,7 @@ fn entries_of(
     Ok(Some((mark.key, logs)))
 }
 
-/// Opens a log. `None` if a checkpoint has replaced it.
+/// Opens a log file. Returns `None` if the file was deleted because a checkpoint covers it.
 fn open_log(
     disk: &dyn Disk,
     directory: &Path,
@@ -185,7 +186,7 @@ fn open_log(
     }
 }
 
-/// The number of writes that the journal contains and the logs of `directory` do not. The replica repeats them at its next start.
+/// The number of writes that the journal contains and the logs of `directory` do not. The replica replays these writes at its next start.
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails.
@@ -246,8 +247,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     log.rewrite(first.offset).map(|()| rest)
 }
 
-/// Durably records a data loss if any journal entries were skipped. Those entries may have been acknowledged, and the journal is about to
-/// drop them. The loss stays recorded even if the logs or the progress file change later [HARD-398].
+/// Durably records a data loss if any journal entries could not be written back to the logs. Those entries may have been acknowledged, and
+/// the journal is about to drop them. The loss stays recorded even if the logs or the progress file change later [HARD-398].
 fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
@@ -256,7 +257,8 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     for entry in skipped {
         LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
             if let Record::Vote(vote) = record {
-                // A linked vote may never be committed, so record only the decree that it reports as chosen.
+                // A linked entry (protocol version 7) may never be committed. So record the decree that the entry reports as committed,
+                // instead of the entry's own decree.
                 progress.chosen =
                     progress.chosen.max(if vote.is_linked() { vote.chosen_before() } else { vote.decree() });
                 progress.configuration = progress.configuration.max(vote.header().configuration);
@@ -272,7 +274,7 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
         known => known?.merge(lost),
     };
     guard::raise(disk, directory)?;
-    // A tool may have no `Temp` directory here.
+    // Create the temporary file next to the promise file, because the `Temp` directory may not exist when a tool runs this code.
     let new = directory.join(format!("{PROMISE_FILE}.tmp"));
     let file = disk.open(&new, OpenMode::Write).or_else(|_| disk.open(&new, OpenMode::Create))?;
     file.set_len(0).and_then(|()| file.write_at(0, &promise.encode())).and_then(|()| file.sync())?;
@@ -287,7 +289,8 @@ fn is_in_log(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     Ok(entry.bytes == present[..count])
 }
 
-/// Whether the log holds a different complete record at the offset of one of the entry's records.
+/// Compares the log records in a journal entry with the log at the same offsets. Returns whether the log holds a different complete record
+/// in place of any of them.
 fn has_other_record(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     let mut expected = LogScanner::new(&entry.bytes[..])?;
     let mut present = LogScanner::within(log, entry.offset, log.size()?);

@@ -17,8 +17,9 @@ use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
 use crate::history::History;
 use crate::types::MemberSet;
 
-/// Sets all files of a journal aside if one is damaged. Returns a description of the damage. The caller must then open the journal [with a
-/// new id](super::Journal::open_with_id), so that the members that used the old journal notice the loss.
+/// If any file of a journal is damaged, renames all its files so that they are no longer read. Returns a description of the damage. The
+/// caller must then open the journal [with a new id](super::Journal::open_with_id), so that the members that used the old journal notice
+/// the loss.
 ///
 /// # Errors
 /// When another process uses the journal, or the disk fails.
@@ -33,7 +34,8 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error.into()),
     };
-    // Mark the repair as unfinished first. After an interruption, the remaining files could look like an intact journal.
+    // Mark the repair as unfinished first. Otherwise, if the repair is interrupted, the files that are not yet renamed could look like an
+    // intact journal.
     match disk.open(&journal.join(UNFINISHED), OpenMode::Create) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
         Ok(_) | Err(_) => disk.sync_dir(journal)?,
@@ -51,7 +53,7 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
 }
 
 /// Detaches a data directory from its journal if the journal or `journal.dat` is damaged, so that the replica can start. Records a possible
-/// data loss, and then sets `journal.dat` aside. Returns whether the directory was detached.
+/// data loss, and then renames `journal.dat` so that it is no longer read. Returns whether the directory was detached.
 ///
 /// Does nothing if the journal is missing, or if the set has no other member to catch up from. `given` is the member list that the caller
 /// supplies at startup.
@@ -68,17 +70,19 @@ pub fn give_up_damaged_journal(
     if !is_damaged(&**disk, path).map_err(failed)? {
         return Ok(false);
     }
-    // Logs that lack writes may not be readable. The replica repairs them at startup, or refuses to start if it is the only member.
+    // Ignore an error, because the logs may be unreadable without the writes that were lost with the journal. The replica repairs such logs
+    // at startup, or refuses to start if it is the only member.
     let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
     let members =
         found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
     if members.is_some_and(|set| set.nodes.len() == 1) {
         return Ok(false);
     }
-    // An earlier repair may have recorded this member's newest vote. Forget that vote, because the journal may have held newer votes.
+    // An earlier repair may have recorded which log entry was this member's newest. Clear that information, because the journal may have
+    // held newer entries.
     let mut progress = directory.progress().map_err(failed)?.without_newest();
-    // Record a configuration number of at least 1, to show that the set is not new. The lost journal may have held the set's first votes,
-    // and so the only other evidence of that [HARD-395].
+    // Record a configuration number of at least 1, to show that the set is not new. There may be no other evidence of that, because the
+    // set's first log entries may have been only in the lost journal [HARD-395].
     let number = found.map_or(0, |found| found.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Writes the journal: one block for each commit, and another file when one is full.
+//! Writes the journal. Each commit appends one block, and the writer switches to another file when the current file is full.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,9 +30,11 @@ pub struct Journal {
     block: JournalBlock,
     logs: JournaledLogs,
     next_name: u64,
-    /// The number for the next journal file. No number is tried twice, because a failed `switch` may already have written it to a file.
+    /// The number for the next journal file. A number is never reused, even after a failed `switch`, which may already have written the
+    /// number to a file.
     next_number: u64,
-    /// A commit has failed. Its block may be missing, so no other block may follow.
+    /// Whether a commit of the journal has failed. The block of that commit may be missing from the file, so no further block may be
+    /// written.
     has_failed: bool,
     _lock: Box<dyn DirLock>,
 }
@@ -87,7 +89,8 @@ impl FullJournal {
 }
 
 impl Journal {
-    /// Opens the journal in `directory`, which is created if its parent exists. Each new file has `size` bytes.
+    /// Opens the journal in `directory`. The directory is created if it is missing, but its parent must exist. Each new file has `size`
+    /// bytes.
     ///
     /// # Errors
     /// When another process uses the directory, the disk fails, or the journal is damaged or lacks a file.
@@ -155,7 +158,7 @@ impl Journal {
         JournalMark { key, since: self.number, journal: journal_path_from(directory, &self.directory) }
     }
 
-    /// Adds bytes that were written to `file`, a log, to the next block.
+    /// Adds to the next journal block the bytes that were written to the log file `file`.
     pub(crate) fn add(
         &mut self,
         key: JournalKey,
@@ -168,7 +171,7 @@ impl Journal {
         self.block.add(key, log, offset, bytes);
     }
 
-    /// Notes that the records with this key are no longer needed, because the replica's logs are synced.
+    /// Marks the journal records with this key as no longer needed, because the replica that wrote them has synced its logs.
     pub fn leave(&mut self, key: JournalKey) {
         self.logs.retain(|(of, _), _| *of != key);
         self.block.add(key, Decree(u64::MAX), 0, &[]);
@@ -237,7 +240,8 @@ impl Journal {
         let follows = FileNote::Follows { number: self.number, end: self.end };
         let end = write_notes(&*next, number, 0, &[FileNote::Size(next.size()?), follows])?;
         if let Err(error) = write_notes(&*self.file, self.number, self.end, &[FileNote::Continued]) {
-            // A warning is enough: `Continued` holds no log record, and only lets a reader notice that the next file was deleted.
+            // A warning is enough, because the `Continued` marker holds no log entry. Its only purpose is to let a reader detect a missing
+            // next file.
             tracing::warn!(%error, "cannot mark a journal file as full");
         }
         self.end = end;
@@ -264,7 +268,7 @@ fn create(disk: &dyn Disk, directory: &Path, name: u64, size: u64) -> io::Result
     let path = directory.join(format!("{name}{SUFFIX}"));
     let file = disk.open(&path, OpenMode::Create)?;
     if let Err(error) = write_zeroes(&*file, 0, size).and_then(|()| file.sync()) {
-        // Repeated attempts must not fill the disk. A file that stays does no other harm.
+        // Remove the incomplete file, so that repeated attempts do not fill the disk. If the removal fails, the file only wastes space.
         let _ = disk.remove(&path);
         return Err(error);
     }

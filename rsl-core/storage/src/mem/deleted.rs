@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{Content, NameChange, State};
 
-/// How many files are created between two searches for deleted ones.
+/// The number of files that are created between two passes that free the memory of deleted files.
 const INTERVAL: usize = 128;
 
 impl State {

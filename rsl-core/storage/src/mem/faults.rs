@@ -1,4 +1,4 @@
-//! The faults of the disk in memory: calls that fail, the death of its process, and power failures.
+//! Fault injection for the in-memory disk: failing calls, process crashes and power failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -100,12 +100,12 @@ impl MemDisk {
         self.state().now = now;
     }
 
-    /// While the disk is full, a write that extends a file stores half of its bytes, and fails.
+    /// Sets whether the simulated disk is full. While it is full, a write that extends a file stores half of its bytes and then fails.
     pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
 
-    /// While the disk is broken, syncs fail.
+    /// Sets whether the simulated disk is broken. While it is broken, every sync fails.
     pub fn set_broken(&self, broken: bool) {
         self.state().broken = broken;
     }
@@ -120,7 +120,7 @@ impl MemDisk {
         self.state().power = None;
     }
 
-    /// Whether the power has gone off. All calls fail then, until the process has ended.
+    /// Whether the simulated power failure has happened. If so, all calls fail until the simulated process has ended.
     #[must_use]
     pub fn is_off(&self) -> bool {
         self.state().off
@@ -147,7 +147,7 @@ impl MemDisk {
         (state.power, state.off) = (None, false);
     }
 
-    /// The power fails and returns.
+    /// Simulates a power failure and a reboot. `failure` chooses which unsynced changes survive.
     pub fn lose_power(&self, failure: &mut dyn PowerFailure) {
         self.end_process();
         let state = &mut *self.state();

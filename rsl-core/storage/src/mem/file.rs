@@ -1,4 +1,4 @@
-//! One file of the disk in memory: its bytes in the cache and on the device, and a handle to it.
+//! A file on the in-memory disk: its cached bytes, its durable bytes, and the handle for accessing it.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub struct Content {
     pub live: Vec<u8>,
     /// The bytes on the device.
     pub durable: Vec<u8>,
-    /// What was done since the last sync that succeeded, in order.
+    /// The changes since the last successful sync, in order.
     pub(super) unsynced: Vec<Change>,
     /// The number of changes at the start of `unsynced` that were lost in a failed sync.
     pub(super) lost: usize,
@@ -179,7 +179,8 @@ impl DiskFile for MemFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.writing()?;
         let synced = state.sync();
-        // If the process dies during this call, the changes stay unsynced, but are not marked as lost.
+        // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike after a failed sync, a later
+        // sync can still make them durable.
         state.reachable()?;
         let content = &mut state.files[self.id];
         if synced.is_err() {

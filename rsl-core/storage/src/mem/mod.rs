@@ -18,7 +18,7 @@ pub use faults::PowerFailure;
 pub use file::Content;
 use file::MemFile;
 
-/// Files in memory. Clones share the files.
+/// A simulated disk that keeps its files in memory. Clones share the files.
 #[derive(Clone, Debug, Default)]
 pub struct MemDisk {
     state: Arc<Mutex<State>>,
@@ -29,9 +29,9 @@ pub struct MemDisk {
 pub struct State {
     /// The directories. Creating one is durable immediately.
     pub directories: BTreeSet<PathBuf>,
-    /// The current names, each with its index in `files`.
+    /// Maps the current path of each file to the file's index in `files`.
     pub names: BTreeMap<PathBuf, usize>,
-    /// The names on the device.
+    /// The file names that are durable, each with its index in `files`.
     pub durable_names: BTreeMap<PathBuf, usize>,
     /// The contents of all files. Entries are never removed, so that open handles stay usable.
     pub files: Vec<Content>,
@@ -41,10 +41,10 @@ pub struct State {
     /// The unsynced renames of directories, each with the old and the new path.
     moves: Vec<(PathBuf, PathBuf)>,
     locked: BTreeSet<PathBuf>,
-    /// The modification time that written files get, and the overrides that a test has set for single files.
+    /// The modification time that a file gets when it is written. `modified` holds the times that a test has set for individual files.
     now: Duration,
     modified: BTreeMap<PathBuf, Duration>,
-    /// The current epoch. Handles and locks from an earlier epoch are invalid.
+    /// A counter that rises whenever the simulated process ends. Handles and locks from an earlier epoch are invalid.
     epoch: u64,
     changes: u64,
     /// How many more changes to the disk will succeed. All later changes fail.
@@ -54,9 +54,9 @@ pub struct State {
     off: bool,
     /// The number of bytes of the next write that are stored before it fails.
     torn: Option<usize>,
-    /// Writes that extend a file fail.
+    /// If true, writes that extend a file fail.
     full: bool,
-    /// Syncs fail.
+    /// If true, syncs fail.
     broken: bool,
     /// The size of the disk, if free space is simulated.
     capacity: Option<u64>,
@@ -134,7 +134,7 @@ impl MemDisk {
         disk
     }
 
-    /// Locks the disk, and gives access to its bytes.
+    /// Locks the simulated disk's mutex, and gives access to the disk's internal state.
     #[doc(hidden)]
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -190,7 +190,7 @@ impl MemDisk {
         MemDisk { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// The number of changes so far.
+    /// Returns how many calls have changed the simulated disk so far.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.state().changes

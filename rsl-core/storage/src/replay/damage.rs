@@ -13,7 +13,8 @@ pub(crate) enum Help {
     /// Nothing can be fetched: the replica is alone, or the caller is a tool.
     #[default]
     None,
-    /// The replica can fetch the decrees that a damaged checkpoint covered [HARD-374].
+    /// The replica may start despite a damaged checkpoint, and fetch the missing decrees from other members [HARD-374]. Repairing a damaged
+    /// log requires `All`.
     Checkpoints,
     /// The replica can fetch any missing data.
     All,
@@ -42,8 +43,8 @@ impl Replay<'_> {
 
     /// Stops the replay at the damage at `offset` in `log`. Returns `error` if other members cannot repair the damage.
     ///
-    /// The rest of the log may contain any vote and promise, so the directory is marked as having lost data. The progress file keeps the
-    /// facts gathered from the intact records after the damage [HARD-395].
+    /// The rest of the log may have held votes and promises that are now unknown, so the directory is marked as having lost data. The
+    /// progress file keeps the facts gathered from the intact records after the damage [HARD-395].
     pub(super) fn end_history(
         &mut self,
         error: RestoreError,
@@ -54,7 +55,8 @@ impl Replay<'_> {
             return Err(error);
         }
         let remains = self.read_remains(log.name, offset)?;
-        // A sole member cannot be repaired. Members that have left the set lack the decrees that were chosen after they left.
+        // Fail if this is the only member, because nobody can supply the lost entries. Former members lack the decrees that were committed
+        // after they left.
         if remains.members.map_or(!self.has_others(), |members| members <= 1) {
             return Err(error);
         }
@@ -74,7 +76,7 @@ impl Replay<'_> {
         if self.hidden.take().is_some()
             && let Some(before) = self.logs.last_mut()
         {
-            // The last record of the previous log was damaged, not torn.
+            // The previous log ended in a bad record that might have been a torn write. Treat that record as damage too.
             before.is_damaged = true;
         }
         let (name, path) = (log.name, log.path.to_owned());

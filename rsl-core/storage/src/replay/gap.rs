@@ -1,4 +1,4 @@
-//! A gap in the logs that only a damaged checkpoint covers, and the records after the gap [HARD-374].
+//! Handles a gap in the logs, and the log records after it, when the only checkpoint that covers the gap is damaged [HARD-374].
 
 use super::Replay;
 use super::records::{Current, promise_of_next_configuration};
@@ -24,8 +24,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Marks each unusable checkpoint beyond the replayed history as a copy. The replica may load such a checkpoint after a later restart.
-    /// Like a real copy, the checkpoint then lacks the promises in the earlier logs [HARD-368].
+    /// Marks each unusable checkpoint that is ahead of the replayed log as if it were copied from another member. The replica may load it
+    /// after a later restart. Like a real copy, it then lacks the promises stored in the earlier logs [HARD-368].
     pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
         let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
         self.unusable
@@ -125,7 +125,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Marks a vote that was accepted but cannot be read: the replica must learn it again.
+    /// Records that the replica must fetch the vote at `missing` again, because it accepted that vote but can no longer read it.
     pub(super) fn require_relearning(&mut self, missing: Position) {
         let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };
         self.relearn = wanted.merge(Promise { promised: Ballot::EMPTY, relearn: self.relearn }).relearn;

@@ -1,4 +1,4 @@
-//! Detects that a directory has lost records without visible damage: missing, emptied or shortened logs. The replica then votes only when
+//! Detects log files that are missing, emptied or shortened, even if the remaining files show no damage. The replica then votes only when
 //! the engine has evidence that nothing is missing [HARD-395] [HARD-398].
 
 use super::{Help, Replay};
@@ -11,7 +11,8 @@ impl Replay<'_> {
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
         if !self.is_lost() {
-            // `newest` matters only during a repair. No data loss is recorded, so any value is left over from a finished repair.
+            // `progress.newest` is used only while the replica recovers from a data loss. No loss is recorded now, so clear any value left
+            // over from an earlier recovery.
             self.progress.newest = None;
         }
         self
@@ -38,8 +39,8 @@ impl Replay<'_> {
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let (held, proved) = (self.accepted.decree(), self.progress.chosen);
-        // The replica may already know that it must fetch all decrees up to the recorded progress. It has then set the missing logs aside
-        // itself, so they are not a new loss.
+        // The replica may already know that it must fetch all decrees up to the one in the progress file. In that case the logs are missing
+        // because the replica itself set them aside, so do not report a new loss.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();
@@ -54,11 +55,13 @@ impl Replay<'_> {
         self.require_relearning(Promise::all_lost(self.voting_configuration.number));
     }
 
-    /// Whether logs are missing: the replica has a history but no log record, or its own checkpoint is ahead of the logs. A replica saves a
-    /// checkpoint only after it has logged the next vote [XFER-34].
+    /// Returns whether logs are missing. That is the case if the replica has run before but has no log record, or if a checkpoint that it
+    /// saved itself is ahead of the logs. Complete logs would reach past that checkpoint, because a replica logs the next vote before it
+    /// saves a checkpoint [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
-        // The header of versions 1 and 2 does not say who has saved the checkpoint.
+        // In protocol versions 1 and 2, the header does not say which member saved the checkpoint. So such a checkpoint never counts as
+        // this replica's own.
         let is_own = self
             .checkpoint
             .as_ref()

@@ -17,11 +17,11 @@ use crate::wire::{EncodeError, Header, Vote};
 pub(super) struct Current<'a> {
     pub(super) path: &'a Path,
     pub(super) name: Decree,
-    /// Whether a vote or decision of the log was used.
+    /// Whether the replay has used any Vote or Decision record of this log.
     pub(super) used: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
-    /// Whether the log contained a linked vote so far.
+    /// Whether the part of the log read so far contains a linked vote, which is a vote that identifies its predecessor.
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
@@ -49,8 +49,8 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let listing = self.listing;
         let next = self.executed.next();
-        // Logs before the selected one are not replayed [STOR-63]. Without a checkpoint all logs are replayed: even
-        // if `1.log` exists, `0.log` may contain a promise that is stored nowhere else [HARD-39].
+        // Skip the logs before the one that should hold the next decree to execute [STOR-63]. Without a checkpoint all logs are replayed:
+        // even if `1.log` exists, `0.log` may contain a promise that is stored nowhere else [HARD-39].
         let first = if self.checkpoint.is_some() || self.executed > Decree::ZERO {
             listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len())
         } else {
@@ -82,7 +82,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether the next record of the log may have been written over zeroes.
+    /// Whether the next record of the log may have been written over preallocated zeroes.
     pub(super) const fn is_over_zeroes(&self, log: &Current<'_>) -> bool {
         self.settings.zeroes_ahead > 0 || log.has_links
     }
@@ -180,7 +180,8 @@ impl Replay<'_> {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
         if let Some(vote) = vote {
-            // Update the index only now. If the record is refused, a repair continues the log from the unchanged index.
+            // Update the index only after the record has passed all checks. If the record is rejected, the repair of the log needs the
+            // index without that record.
             current.indexed.cut(vote.decree.next());
             assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
             self.highest_vote = self.highest_vote.max(vote.decree);
@@ -224,10 +225,11 @@ impl Replay<'_> {
             let expected = self.last_vote.unwrap_or(self.executed).next();
             return self.gap(current, offset, vote, expected);
         }
-        // Without a checkpoint, decree 0 was accepted but is never executed [HARD-369].
+        // Detect decree 0 in a replay that has no checkpoint. That decree counts as accepted, but is never executed [HARD-369].
         let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
-        // The vote was in flight when its configuration ended. The loaded checkpoint belongs to a later configuration.
+        // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already belongs to a later
+        // configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
             if self.last_configuration > record.header().configuration {
                 let previous = Box::new(self.accepted.position());
@@ -240,8 +242,8 @@ impl Replay<'_> {
             self.last_configuration =
                 record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         }
-        // Handle a linked vote whose decree is already executed. `replaces` means that it supersedes the pending, unexecuted votes.
-        // `is_again` means that it proposes the last executed decree again.
+        // Handle a linked vote (one that identifies its predecessor) whose decree is already executed. `replaces` means that this vote
+        // supersedes the unexecuted votes. `is_again` means that this vote proposes the last executed decree again.
         let replaces =
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
@@ -339,7 +341,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Saves the checkpoint that an executed request has asked for. `next` is the vote after it.
+    /// Saves a checkpoint if an executed request has asked for one. `next` is the vote that follows the checkpoint.
     pub(super) fn save_if_asked(
         &mut self,
         is_asked: bool,
@@ -347,7 +349,7 @@ impl Replay<'_> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) {
-        // A replica could not start from a checkpoint without members.
+        // Do not save a checkpoint while the member list is empty, because a replica could not start from that checkpoint.
         let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
         if let Some(directory) = save_to.filter(|_| is_asked && can_save) {
             self.save(directory, next, target);
@@ -367,8 +369,8 @@ impl Replay<'_> {
         self.state_version = vote.version();
         let save = target.execute(vote);
         if let Some(members) = vote.reconfiguration() {
-            // Use the vote's configuration number if it is higher. A replay from the first decree may not know the number, because the
-            // bootstrap checkpoint is gone.
+            // Use the vote's configuration number if it is higher than the replay's. A replay that starts at the first decree may not know
+            // the right number, because the checkpoint with which the set was bootstrapped is gone.
             let number = self.state_configuration.number.max(vote.header().configuration);
             self.state_configuration = Configuration {
                 number: number.saturating_add(1),

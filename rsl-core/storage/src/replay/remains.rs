@@ -18,7 +18,7 @@ pub(super) struct Remains {
     pub(super) members: Option<usize>,
     /// The highest decree that these records prove to be chosen.
     pub(super) chosen: Decree,
-    /// The newest vote, if nothing is damaged after it.
+    /// The position of the newest vote, if no damage follows that vote in the log.
     pub(super) newest: Option<Position>,
     /// `highest` is the ballot and decree of the highest vote so far. If the last vote read is a reconfiguration, `proposed` is the number
     /// of members that it proposes.
@@ -48,7 +48,7 @@ impl Remains {
 }
 
 impl Replay<'_> {
-    /// Reads the log `first` from `offset` on, and all later logs.
+    /// Summarizes the intact records that follow the damage. Reads the log `first` from `offset` on, and then all later logs.
     pub(super) fn read_remains(&self, first: Decree, offset: u64) -> Result<Remains, RestoreError> {
         let mut remains = Remains {
             configuration: self.voting_configuration.number,

@@ -1,4 +1,5 @@
-//! The end of a log: torn and damaged records, and complete records after them. Also logs that repeat other logs.
+//! Handles torn or damaged records at the end of a log, and any complete records after them. Also handles log files that duplicate earlier
+//! ones.
 
 use std::path::Path;
 
@@ -93,7 +94,8 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
-        // `reached` is the highest decree among the last vote read and the loaded checkpoint. `known` also counts the unusable checkpoints.
+        // `reached` is the decree of the last vote read or of the loaded checkpoint, whichever is higher. `known` is the maximum of
+        // `reached` and the decrees of the unusable checkpoints.
         let reached = accepted.decree.max(self.executed);
         let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
         let (mut last, mut promised) = (accepted, self.promised);
@@ -128,8 +130,8 @@ impl Replay<'_> {
             // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent record above that
             // limit is only data inside a request.
             let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            // A Prepare is exempt from the upper limit, because it carries the candidate's decree. Linked votes are exempt from the lower
-            // limit, `reached`.
+            // A Prepare may have a decree above `furthest`, because it carries the candidate's decree and not this member's. In a log with
+            // linked votes, a record may have a decree below `reached`.
             let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
             if is_near && (position.decree >= reached || is_linked || log.has_links) {
                 found = Some(position);
@@ -224,8 +226,8 @@ impl Replay<'_> {
         result
     }
 
-    /// Checks a record in a log that duplicates an earlier log. A record that is already part of the state is skipped, as in the legacy
-    /// library. A new record is an error.
+    /// Checks a record in a log that duplicates an earlier log. A record that the replayed state already includes is skipped, as in the
+    /// legacy library. A new record is an error.
     pub(super) fn repeated(&self, record: &Record) -> Result<(), RestoreReason> {
         let found = record.position();
         let is_known = match record {

@@ -1,4 +1,5 @@
-//! The identity file of a data directory. The replica reads the file at startup, and replaces it whenever it learns more [V7-25].
+//! The identity file of a data directory. The replica reads the file at startup, and replaces it whenever it has new information to store
+//! there [V7-25].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +20,7 @@ use crate::wire::checksum;
 
 /// The maximum size of an identity file. Later layouts may be longer than the current one.
 const MAX_IDENTITY_FILE: usize = 4096;
-/// The name under which a tool writes the file.
+/// The temporary name under which a tool writes the identity file.
 pub(crate) const SCRATCH: &str = "identity.tmp";
 
 impl Directory {
@@ -37,7 +38,7 @@ impl Directory {
     /// Like [`write_identity`](Self::write_identity).
     ///
     /// # Panics
-    /// If the record [breaks an invariant](DirectoryRecord::broken_invariant).
+    /// If `record` [breaks an invariant](DirectoryRecord::broken_invariant).
     pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
         assert_eq!(record.broken_invariant(), None, "the identity file keeps its invariants");
         let write = || self.replace(IDENTITY_FILE, &record.encode());
@@ -49,9 +50,9 @@ impl Directory {
         known.as_ref().and_then(LegacyBarrier::in_record).map_or(Ok(()), |_| self.update_guard())
     }
 
-    /// Assigns the directory to another replica set while no replica uses it. An operator needs this to rebuild a set
-    /// from its surviving members: members that come back later are then recognized as strangers. `identity` is the
-    /// current identity of the directory, and `at` is the time in seconds since 1970.
+    /// Assigns the directory to another replica set while no replica uses it. An operator needs this to rebuild a set from its surviving
+    /// members: old members that return later are then recognized as belonging to a different set. `identity` is the current identity of
+    /// the directory, and `at` is the time in seconds since 1970.
     ///
     /// # Errors
     /// Like [`write_identity`](Self::write_identity).
@@ -79,7 +80,8 @@ pub fn read_record(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Direc
     read(disk, directory, |bytes| DirectoryRecord::decode(bytes).map(Some))
 }
 
-/// Reads the lineage of a directory: its set and that set's ancestors. `None` if the set has no identity.
+/// Reads the lineage of a directory: the identity of its set, and the earlier sets from which that set descends. `None` if the set has no
+/// identity.
 ///
 /// # Errors
 /// Like [`read_identity`].
@@ -119,7 +121,7 @@ pub(crate) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Li
     publish(disk, &scratch, &directory.join(IDENTITY_FILE))
 }
 
-/// A checksum of `bytes`, and of the ids of the members in any order.
+/// Returns a checksum of `bytes` and the member ids. The order of `members` does not affect it.
 pub(crate) fn checksum_of_ids(bytes: &[u8], members: &[Node]) -> u64 {
     let ids: BTreeSet<&[u8]> = members.iter().map(|node| node.id.as_bytes()).collect();
     checksum(&ids.into_iter().chain([bytes]).collect::<Vec<_>>().join(&0))
@@ -149,12 +151,12 @@ pub enum IdentityAtStart {
     /// A tool has created the directory for the new set with this id. At startup, the replica adds its member id and a directory id to the
     /// file.
     NewSet(SetId),
-    /// The file is valid and stays. The replica refuses to start if the file names another member, and warns if the file names another
-    /// address.
+    /// The identity file is valid, and is kept. The replica refuses to start if the file names another member, and warns if the file names
+    /// another address.
     Kept(Identity),
-    /// The file is damaged and treated like a missing one, because the other members know the identity of the set.
+    /// The identity file is damaged. It is treated as missing, because the replica can get the set's identity from the other members.
     Damaged(io::Error),
-    /// The file cannot be read, so the owner of the directory is unknown. The start fails.
+    /// The identity file cannot be read, so it is unknown which member owns the directory. Startup fails.
     Unreadable(io::Error),
 }
 

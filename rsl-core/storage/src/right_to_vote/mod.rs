@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `identity.rs` | the identity file |
 //! | `progress.rs` | the progress file, and the file with which an operator vouches |
-//! | `takeover.rs` | corrects both after another program or an operator has had the directory |
+//! | `takeover.rs` | corrects the identity and progress files after another program or an operator has changed the directory |
 
 pub(crate) mod identity;
 pub(crate) mod progress;

@@ -36,8 +36,8 @@ impl Directory {
         self.disk.open(&self.path().join(VOUCH_FILE), OpenMode::Read).is_ok()
     }
 
-    /// Removes the vouch file, and the progress file that it overrules. Call it before the replica votes, so that the operator's permission
-    /// does not also cover a later loss.
+    /// Removes the marker file that `rsl vouch` created, and the progress file that the marker overrides. Call this before the replica
+    /// votes, so that the operator's permission does not also cover a later loss.
     ///
     /// # Errors
     /// When the disk fails.
@@ -54,8 +54,8 @@ impl Directory {
     }
 }
 
-/// Allows the member of a directory to vote, although it may have lost data. Its replica may be running. Acknowledged requests are lost if
-/// only absent members have them.
+/// Allows the member of a directory to vote, although it may have lost data. This may be called while the replica is running. Acknowledged
+/// requests are lost if only absent members have them.
 ///
 /// # Errors
 /// When the disk fails.
@@ -75,7 +75,7 @@ pub(crate) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Pro
     }
 }
 
-/// Overwrites the progress file in place, and returns it.
+/// Overwrites the progress file in place, and returns the open file.
 pub(crate) fn write_progress(
     disk: &dyn Disk,
     directory: &Path,
@@ -97,7 +97,8 @@ fn checksum_in(file: &[u8]) -> &[u8] {
 /// Which release has written the progress file last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastWriter {
-    /// A release that does not track the generations of directories [V7-46].
+    /// An early release of this library that does not track generations. A generation is a counter that rises whenever a member regains its
+    /// right to vote [V7-46].
     Early,
     /// A release that, like this one, records the replica's highest ballot in the identity file [V7-48].
     This,

@@ -4,8 +4,8 @@
 //! Until a set uses pipelining, a replica records each new highest ballot in its identity file before it logs that ballot. A higher ballot
 //! in the log therefore proves that another program wrote the log.
 //!
-//! Another program may also run without raising the ballot, so only the progress file relies on this check. In a directory where a legacy
-//! program may run, the set's identity is provisional, and the other recorded facts are valid only for one specific checkpoint.
+//! This check misses a program that runs without raising the ballot, so only the progress file relies on it. In a directory where a legacy
+//! program may run, the set's identity is provisional, and the other facts in the identity file are valid only for one specific checkpoint.
 
 use std::fmt;
 use std::io;
@@ -24,24 +24,25 @@ use crate::rewrite::is_made;
 use crate::types::{Ballot, Decree, SetClaim, SetProposal};
 use crate::wire::Checksum;
 
-/// How much of each end of a checkpoint its fingerprint covers.
+/// The number of bytes at the start and at the end of a checkpoint file that go into the file's fingerprint.
 const FINGERPRINT_BYTES: usize = 4096;
 
-/// The names of a file and a directory that earlier releases keep in `Temp`.
+/// The name of a marker file that earlier releases keep in `Temp`. They also keep a marker directory there, whose name is `SIGN_DIRECTORY`.
 pub const SIGN_FILE: &str = "rsl.ours";
-/// See [`SIGN_FILE`].
+/// The name of a marker directory that earlier releases keep in `Temp`; see [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
 /// A reason why this library's files in a directory are stale. The `Display` text says how a starting replica corrects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release has run here. It has kept the files up to date, except for the generation numbers of the member directories.
+    /// An earlier release of this library has run in this directory. It kept the files up to date, except for the members' generation
+    /// numbers. A member's generation rises whenever that member regains its right to vote.
     EarlierRelease,
-    /// A legacy program has run in this directory. Meanwhile an operator may have replaced the history, and the members may have agreed on
-    /// a different set identity.
+    /// A legacy program has run in this directory. Meanwhile an operator may have replaced the logs and checkpoints, and the members may
+    /// have agreed on a different set identity.
     Legacy,
-    /// An operator has made this checkpoint, and no replica has started from it yet.
+    /// An operator has created the checkpoint of this decree with a tool, and no replica has started from it yet.
     MadeCheckpoint(Decree),
     /// The newest checkpoint differs from the checkpoint recorded in the identity file, and a legacy program may have run here.
     OtherCheckpoint,
@@ -72,7 +73,7 @@ impl fmt::Display for Takeover {
 }
 
 impl Takeover {
-    /// Examines a directory. Only reads.
+    /// Returns the reasons, if any, why this library's files in `dir` are stale. No file is modified.
     ///
     /// # Errors
     /// When the disk fails.
@@ -81,7 +82,8 @@ impl Takeover {
         let mut found = Vec::new();
         match last_writer(disk, dir)? {
             LastWriter::Early => found.push(Takeover::EarlierRelease),
-            // A legacy program cannot start while the guard file exists.
+            // Look for signs of a legacy program only if `LEGACY_GUARD_FILE` is absent, because that file prevents such a program from
+            // starting.
             LastWriter::This
                 if !listing.has(LEGACY_GUARD_FILE) && has_foreign_ballot(disk, dir, &listing) =>
             {
@@ -92,8 +94,8 @@ impl Takeover {
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
-        // Skip a directory that was restored from a backup, because a restored set must wait for all its members. The header alone cannot
-        // show this: the backup of a state on disk also looks like an operator's checkpoint.
+        // Skip a directory that was restored from a backup, because a restored set must wait for all its members. The identity file is
+        // needed to detect this case. By its header alone, the backup of a state on disk looks like a checkpoint that an operator created.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
         let is_whole = |made: &Decree| {
@@ -113,7 +115,7 @@ impl Takeover {
         Ok(found)
     }
 
-    /// Whether this event invalidates the progress file.
+    /// Whether this kind of outside change to the directory invalidates the progress file.
     #[must_use]
     pub fn voids_progress(self) -> bool {
         matches!(self, Takeover::Legacy | Takeover::MadeCheckpoint(_))
@@ -128,8 +130,8 @@ impl Takeover {
             record.past.releases.clear();
         }
         if self.voids_progress() {
-            // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs that ballot to detect the
-            // takeover again.
+            // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs that ballot to detect again
+            // that another program has used the directory.
             let highest_ballot = record.past.highest_ballot;
             record.past = Past::default();
             record.past.highest_ballot = highest_ballot;
@@ -139,8 +141,8 @@ impl Takeover {
             record.past.founded_at = Some((made.next(), 1));
         }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
-            // Demote the set's identity from settled to proposed. The members will settle on it again, unless they have agreed on another
-            // identity.
+            // Treat the set's identity as only proposed, and no longer as agreed. The members will agree on it again, unless they have
+            // meanwhile agreed on another identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
@@ -160,7 +162,8 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
         sum.update(&size.to_le_bytes());
         for offset in [0, size - end.len() as u64] {
             read_exact_at(&*file, offset, &mut end)?;
-            // Reverse the bytes. In file order, a block and its stored checksum would cancel each other out.
+            // Reverse the bytes before checksumming them. In file order, a block and its stored checksum would cancel each other out in
+            // `sum`.
             end.reverse();
             sum.update(&end);
         }
@@ -177,7 +180,8 @@ fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
         let record = read_record(disk, dir).ok()??;
         let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
         if let Some(newest) = listing.checkpoints.last() {
-            // Also allow the ballots in a copied checkpoint, because a replica logs them when it starts from that checkpoint.
+            // If the checkpoint was copied from another member, its ballots are no sign of another program. A replica logs those ballots
+            // itself when it starts from that checkpoint.
             let file = open(FileName::Checkpoint(*newest))?;
             let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
             if header.member != record.identity.member {
@@ -236,8 +240,9 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
-                // Do not vouch for a member without recorded progress. Its disk may have been wiped, and the checkpoint may be just its
-                // initial state. Such a member must ask the other members as usual.
+                // Do not vouch for a member whose progress file is missing or records nothing. Its disk may have been wiped, and the
+                // checkpoint may have been placed there only as a starting point. Such a member must ask the other members before it votes,
+                // as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }
@@ -248,7 +253,8 @@ impl Directory {
         Ok(found)
     }
 
-    /// Prepares a directory that was copied from another member. That member's right to vote does not carry over to this member.
+    /// Marks the log as incomplete in a directory that was copied from another member, so that this member does not inherit the other
+    /// member's right to vote.
     ///
     /// # Errors
     /// When the disk fails.

@@ -1,4 +1,5 @@
-//! `rsl backup`: a backup is a checkpoint under any name. It replaces an earlier one only when it is verified and durable.
+//! `rsl backup` writes a backup, which is a checkpoint file with an arbitrary name. A new backup replaces the old one only after it is
+//! verified and durable.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -9,7 +10,7 @@ use crate::rewrite::publish;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, made_header};
 
-/// How much of a new backup file is written.
+/// The stage that the writing of a new backup file has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The file is still empty.
@@ -22,7 +23,7 @@ pub enum Stage {
 pub struct BackupFile<'a> {
     /// The disk.
     pub disk: &'a Arc<dyn Disk>,
-    /// The name of the backup. The new file is written beside it.
+    /// The final path of the backup. The data is first written to a temporary file in the same directory.
     pub path: &'a Path,
     /// Makes the temporary file name unique, because several backups may run at once.
     pub random: u64,
@@ -34,7 +35,7 @@ impl BackupFile<'_> {
     /// Writes the bytes of a checkpoint. Returns the decree of the state.
     ///
     /// # Errors
-    /// When the checkpoint is incomplete or damaged, or cannot be written. An earlier backup stays then.
+    /// When the checkpoint is incomplete or damaged, or cannot be written. Any earlier backup is then kept.
     pub fn write_checkpoint(self, checkpoint: &mut dyn Read) -> io::Result<Decree> {
         self.replace(|file, _| {
             let (mut piece, mut offset) = (Vec::new(), 0);
@@ -47,7 +48,8 @@ impl BackupFile<'_> {
         })
     }
 
-    /// Writes the state after `decree`, in the configuration with this number and these members.
+    /// Writes a backup of the application's state after `decree`. The backup's header gets the configuration number `number` and the member
+    /// list `members`.
     ///
     /// # Errors
     /// Like [`write_checkpoint`](Self::write_checkpoint).

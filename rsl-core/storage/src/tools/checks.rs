@@ -13,8 +13,7 @@ use crate::right_to_vote::progress::read_progress;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
 use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
 
-/// Returns a problem if the logs may be incomplete, because the journal holds further writes or
-/// cannot be read.
+/// Returns an error message if the logs may be incomplete, because the journal holds further writes or cannot be read.
 #[must_use]
 pub fn journal_problem(disk: &dyn Disk, dir: &Path) -> Option<String> {
     match missing_from_logs(disk, dir) {
@@ -35,14 +34,15 @@ pub fn plan_start(
     zeroes_ahead: usize,
     usable: Usable<'_>,
 ) -> Plan {
-    // The real member id and version are not needed. They affect only the initial state of a new configuration, and whether promises are
-    // read from logs older than a copied checkpoint. This prediction ignores those promises.
+    // Predicting the restart does not need the real member id and protocol version. They affect only the initial state of a new
+    // configuration, and whether promises are read from logs older than a copied checkpoint. This prediction ignores those promises.
     let settings =
         RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
     plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0
 }
 
-/// Returns a note if the directory has lost decrees that it once held. A replica would have to learn them again before it votes.
+/// Returns a message for the operator if the directory has lost decrees that it once held. A replica would have to learn them again before
+/// it votes.
 ///
 /// # Errors
 /// When the disk fails.
@@ -72,7 +72,7 @@ pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String>
     }
 }
 
-/// [`start_refusal`] for a replica whose caller supplies a list of members.
+/// Returns the reason, if any, why a replica could not start from `dir` even if it were given a member list; see [`start_refusal`].
 pub(super) fn refusal(
     disk: &Arc<dyn Disk>,
     dir: &Path,

@@ -68,7 +68,7 @@ pub fn read_chosen(
     })
 }
 
-/// An application without a state.
+/// A stateless stand-in for the application, which passes each replayed vote to a closure.
 struct Listener<'a>(&'a mut dyn FnMut(&Vote));
 
 impl RestoreTarget for Listener<'_> {

@@ -17,16 +17,16 @@ use crate::wire::Vote;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Until {
-    /// Everything that the logs show to be chosen.
+    /// Restores everything that the logs prove to be committed.
     End,
-    /// Everything before the command at this position. With index 0, that is everything before its decree.
+    /// Restores everything before the command at this position. If the position's index is 0, its whole decree is excluded.
     Position(CommandPosition),
     /// Restores everything before the first batch whose timestamp is at or after this time.
     Time(SystemTime),
 }
 
-/// How a `Replicated` keeps its time, in microseconds since 1970. The caller supplies these functions, because the formats are defined in a
-/// higher-level crate.
+/// Functions that decode and encode the timestamps of a `Replicated` service, in microseconds since 1970. The caller supplies these
+/// functions, because the formats are defined in a higher-level crate.
 #[derive(Clone, Copy, Debug)]
 pub struct Timekeeping {
     /// Reads the timestamp from a saved state. Returns 0 if the state has no timestamp, and `None` if the service is not a `Replicated`.
@@ -50,14 +50,14 @@ pub(super) struct LogsAfter {
     pub(super) timekeeping: Timekeeping,
 }
 
-/// The end of a restored history.
+/// The point in the log at which a restore ends.
 #[derive(Debug)]
 pub(super) struct Cut {
-    /// The first position that is left out.
+    /// The position of the first command that is not restored.
     pub(super) position: CommandPosition,
-    /// The application's cookie in the last change of members before the cut.
+    /// The configuration cookie of the last membership change before the restore point.
     pub(super) cookie: Option<Bytes>,
-    /// The number of requests that were left out only because the logs do not prove them to be chosen.
+    /// The number of requests that are not restored only because the logs do not prove that they were committed.
     pub(super) unproved: u64,
 }
 
@@ -88,8 +88,8 @@ impl LogsAfter {
             {
                 cut.position = at;
                 requests.truncate(at.index as usize);
-                // Append a request that carries only the batch's timestamp. The remaining requests were applied with that timestamp, but it
-                // may have come from a request that was just dropped.
+                // Preserve the batch's timestamp by appending a request that carries nothing else. The kept requests were applied with that
+                // timestamp, but the request that supplied it may just have been dropped.
                 requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
             }
             if let Some(members) = vote.reconfiguration() {

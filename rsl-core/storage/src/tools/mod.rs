@@ -1,5 +1,5 @@
-//! The logic and the file operations of the operator's tools, on any [`Disk`]. The command line adds arguments, output, randomness and the
-//! time.
+//! The logic and the file operations of the operator's tools, on any [`Disk`]. The command-line program parses the arguments, prints the
+//! output, and supplies random numbers and the current time.
 //!
 //! If a power failure interrupts a tool, each of its outputs is either complete, or can be completed by running the tool again.
 
@@ -31,16 +31,16 @@ use crate::directory::sync_name;
 use crate::format::FileName;
 use crate::{CheckpointReader, Conversion, ConversionPlan, Disk, Listing, missing_from_logs, read_promise};
 
-/// Whether the application can load a state; see [`plan()`](crate::plan()).
+/// A callback that returns whether the application can load the state in a checkpoint; see [`plan()`](crate::plan()).
 pub type Usable<'a> = &'a mut dyn FnMut(&mut CheckpointReader) -> bool;
 
 /// `rsl convert`: checks the directory, and changes it unless the returned plan has problems or this is a dry run.
 ///
 /// # Errors
-/// When a replica uses the directory, the disk fails, or the result is wrong.
+/// When a replica uses the directory, the disk fails, or the converted directory fails verification.
 pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -> io::Result<ConversionPlan> {
     let (disk, dir) = (conversion.disk, conversion.dir);
-    // A dry run takes no lock, because that writes a file.
+    // A dry run takes no lock, because locking writes a file.
     let _lock = if dry_run { None } else { Some(disk.lock(dir).map_err(io::Error::other)?) };
     let mut plan = ConversionPlan::default();
     if conversion.changes_history() || missing_from_logs(&**disk, dir).is_err() {
@@ -55,7 +55,8 @@ pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -
     Ok(plan)
 }
 
-/// `rsl vouch`: [vouches](crate::vouch) for a directory whose replica waits because it is empty, or has lost data or its identity.
+/// `rsl vouch` [vouches](crate::vouch) for a member directory. It is for a replica that waits to vote because its directory is empty, has
+/// lost data, or has lost its identity.
 ///
 /// # Errors
 /// When the replica has no reason to wait, or the disk fails.

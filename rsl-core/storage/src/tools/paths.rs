@@ -25,18 +25,18 @@ const ENDINGS: [&str; 15] = [
     "unreachable",
 ];
 
-/// The directory that a tool makes for a member below `into`. A replica takes an id such as `../x` literally, as the legacy library does,
-/// but a tool rejects such an id.
+/// Returns the path of the member directory that a tool creates under `into`. A tool rejects a member id such as `../x`, although a replica
+/// uses such an id as a path, as the legacy library does.
 ///
 /// # Errors
-/// When the id does not name a directory below `into`.
+/// When the id does not name a directory under `into`.
 pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, DirectoryError> {
     let mut names = member
         .as_bytes()
         .split(|byte| matches!(byte, b'/' | b'\\'))
         .filter(|name| !name.is_empty())
         .peekable();
-    // Windows drops the dots and spaces at the end of a name.
+    // Reject every path component that consists only of dots and spaces, because Windows strips those characters from the end of a name.
     if names.peek().is_none() || names.any(|name| name.iter().all(|byte| matches!(byte, b'.' | b' '))) {
         return Err(DirectoryError::MemberId(member));
     }

@@ -1,4 +1,5 @@
-//! `rsl recover`: examines the directories that are left of a set, chooses one, and makes the directories of a new set from it.
+//! `rsl recover` examines the surviving member directories of a set, and chooses one. From that one it creates the directories of a new
+//! set.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,8 @@ pub fn examine_survivor(
     if let Some(why) = difference(&**disk, path) {
         return Ok(Err(why));
     }
-    // The files do not record whether the log was preallocated with zeroes, so try both.
+    // The files do not record whether the log was preallocated with zeroes, so check it first as an ordinary log and then as a preallocated
+    // one.
     if let Some(why) = refusal(disk, path, 0, usable)
         && refusal(disk, path, Preallocation::ZEROES, usable).is_some()
     {
@@ -34,10 +36,10 @@ pub fn examine_survivor(
     Survivor::examine(disk, path, usable).map(Ok)
 }
 
-/// Why no directory is chosen.
+/// Why no member directory could be selected as the basis of the new set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoChoice {
-    /// The histories of the directories cannot be compared.
+    /// The directories belong to different sets, so their logs cannot be compared.
     #[error("the directories belong to different sets, {0} and {1}")]
     DifferentSets(SetId, SetId),
     /// No directory is usable.
@@ -45,10 +47,10 @@ pub enum NoChoice {
     NoSurvivor,
 }
 
-/// Chooses the directory that the new set continues from.
+/// Chooses which of the surviving member directories the new set continues from.
 ///
 /// # Errors
-/// When there is no survivor, or the survivors belong to different sets.
+/// When `survivors` is empty, or the directories belong to different sets.
 pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result<&'a Survivor, NoChoice> {
     let set_of = |survivor: &Survivor| Some(read_lineage(disk, survivor.path()).ok().flatten()?.set);
     let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();
@@ -58,14 +60,14 @@ pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result
     Survivor::best(survivors).ok_or(NoChoice::NoSurvivor)
 }
 
-/// A new set that is to be made.
+/// The parameters for creating a new set from a surviving directory.
 #[derive(Clone, Copy, Debug)]
 pub struct NewSet<'a> {
     /// The members of the new set.
     pub nodes: &'a [Node],
     /// An existing directory. Each member gets a subdirectory that is named after its id.
     pub into: &'a Path,
-    /// An empty directory on the same volume, which the caller removes afterwards.
+    /// An empty staging directory on the same volume as `into`. The caller removes it afterwards.
     pub stage: &'a Path,
     /// The time in seconds since 1970.
     pub now: u64,
@@ -75,7 +77,7 @@ impl NewSet<'_> {
     /// Makes the directories of all members, and then renames them into place. Returns the identity of the set, and the directories.
     ///
     /// # Errors
-    /// When one of the directories exists, the disk or `random` fails, or a result is wrong.
+    /// When one of the directories exists, the disk or `random` fails, or a new directory fails verification.
     pub fn make(
         &self,
         disk: &Arc<dyn Disk>,

@@ -27,13 +27,13 @@ pub enum BackupError {
         /// The reason.
         error: io::Error,
     },
-    /// The directory has files of a replica already.
+    /// The target directory already contains a replica's files.
     #[error("{} is not empty: a backup is restored to a new directory", .0.display())]
     NotEmpty(PathBuf),
     /// The member id is not a valid directory name.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The backup is damaged, or the members cannot be used.
+    /// The backup is damaged, or the given member list cannot be used.
     #[error(transparent)]
     Rewrite(#[from] RewriteError),
     /// The logs cannot be replayed from the backup up to the restore point.
@@ -50,7 +50,7 @@ pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |error| BackupError::Io { path: path.to_owned(), error }
 }
 
-/// Reads the backup at `path` to its end. Returns it with the checksum of its state.
+/// Opens the backup at `path` and reads it to its end. Returns the file, its reader and the checksum of the saved state.
 pub(super) fn open_backup(
     disk: &dyn Disk,
     path: &Path,
@@ -74,7 +74,7 @@ pub fn restored_members(backup: &CheckpointHeader, nodes: Vec<Node>) -> MemberSe
     old.unwrap_or_default().succeeded_by(nodes)
 }
 
-/// [`restore_with_token`] without a token.
+/// Creates the member directory `own` from a backup. This is [`restore_with_token`] with an empty `token`.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -87,11 +87,12 @@ pub fn restore_directory(
     restore_with_token(disk, backup, own, members, "").map(drop)
 }
 
-/// Makes the data directory `own` of a member of a new set, and returns the identity of that set. The identity is derived from the backup,
-/// the ids of the members and the token. So each machine can restore its own directory, and no other set is mistaken for this one [V7-45].
+/// Restores a backup into the directory `own` for one member of a new set, and returns the identity of that set. The identity is derived
+/// from the backup, the member ids and `token`. So machines that restore independently get the same identity, while other sets get a
+/// different one [V7-45].
 ///
 /// # Errors
-/// When the directory has files already, or the backup is damaged.
+/// When the directory already has files, or the backup is damaged.
 pub fn restore_with_token(
     disk: &Arc<dyn Disk>,
     backup: &Path,
@@ -104,8 +105,8 @@ pub fn restore_with_token(
     create_directories(&**disk, own).map_err(failed(own))?;
     let next_vote = state.header().next_vote.encoded();
     let set = SetId::derived(sum, checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes));
-    // Tolerate `lost+found`, which the root of a volume has, and the files that an interrupted restore leaves. These files are overwritten,
-    // so none of them may be the backup.
+    // The directory must be empty, except for `lost+found`, which exists at the root of a volume, and files left by an interrupted restore.
+    // The leftover files will be overwritten, so the backup itself must not be one of them.
     let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {
         let is_left = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)

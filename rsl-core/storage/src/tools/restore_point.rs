@@ -34,7 +34,7 @@ const PIECE: usize = 1 << 20;
 /// A backup, together with the logs from the backup up to the point to restore. All directories created from one `RestorePoint` get the
 /// same history, even if the source logs are still growing.
 pub struct RestorePoint {
-    /// The backup file stays open, because a newer backup may take its name.
+    /// The backup file. It is kept open, because a newer backup may replace the file at that path.
     backup: Arc<dyn DiskFile>,
     backup_path: PathBuf,
     header: CheckpointHeader,
@@ -42,23 +42,23 @@ pub struct RestorePoint {
     /// The contents of the identity file in the source logs' directory.
     source: Option<DirectoryRecord>,
     cut: Cut,
-    /// The commands before the cut that the old set has skipped.
+    /// The commands before the restore point that the old set has skipped.
     repairs: Repairs,
     /// The requests of the first decree after the backup, or `None` if that decree is not restored.
     first: Option<Vec<Bytes>>,
-    /// The checksums of the state, and of the requests that are kept.
+    /// `state` is the checksum of the backup's state, and `requests` is the checksum of the restored requests.
     state: u64,
     requests: u64,
 }
 
-/// The member of a new set that gets a directory.
+/// Describes the member of a new set for which a directory is created.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMember<'a> {
     /// The id of the member. It must be in `members`.
     pub id: MemberId,
     /// All members.
     pub members: &'a MemberSet,
-    /// Distinguishes the set from an earlier set with the same history and member ids.
+    /// A string that goes into the new set's identity, to distinguish the set from an earlier one with the same history and member ids.
     pub token: &'a str,
     /// The identity of the member's directory.
     pub directory: DirectoryId,
@@ -101,15 +101,16 @@ impl RestorePoint {
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let (backup_path, requests) = (backup.to_owned(), sum.value());
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
-        // Also collect the skipped commands from the logs, because an archive may lack the repairs file. Read the logs to their end,
-        // because the entry that skips a command may come after the restore point.
+        // Also collect the skipped commands from the logs, because an archive may lack the file that lists those commands. Read the logs to
+        // their end, because the entry that skips a command may come after the restore point.
         if time.is_some() {
             read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
                 repairs.add_skips(&(timekeeping.skips)(vote));
             });
         }
         let mut repairs = repairs.before(cut.position);
-        // Drop the skipped commands that the backup already covers, because members may differ in how many of them they remember.
+        // Remove the commands up to the backup's decree from the list of commands to skip. That part of the list may differ between
+        // members.
         repairs.skips.retain(|skip| skip.decree > header.executed);
         Ok(RestorePoint {
             backup: file,
@@ -131,7 +132,7 @@ impl RestorePoint {
         self.header.executed
     }
 
-    /// The first position that is left out.
+    /// The position of the first command that is not restored.
     #[must_use]
     pub const fn cut(&self) -> CommandPosition {
         self.cut.position
@@ -162,7 +163,7 @@ impl RestorePoint {
     /// Creates the data directory `own`, and returns the identity of the new set.
     ///
     /// If a power failure leaves the directory incomplete, the call can be repeated. An incomplete directory is harmless: either it has no
-    /// identity and no history yet, or a replica refuses to start from it.
+    /// identity file, logs or checkpoints yet, or a replica refuses to start from it.
     ///
     /// # Errors
     /// When the directory has files already, the members cannot be used, the logs have changed, or the disk fails.
@@ -185,29 +186,31 @@ impl RestorePoint {
         if !self.is_free(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
-        // Each step is durable before the next begins. The temporary checkpoint comes first, because it tells a repeated restore that the
-        // files may be overwritten. The log comes before the identity file, because the log keeps a replica from starting until the
-        // checkpoint has its final name.
+        // Each step is durable before the next begins. The temporary checkpoint is written first: if the restore is interrupted, that file
+        // tells the next attempt that it may overwrite the directory's files. The log is written before the identity file, because a
+        // replica refuses to start with this log until the checkpoint has its final name.
         self.write_state(header, &unfinished)
             .and_then(|()| disk.sync_dir(own))
             .map_err(failed(&unfinished))?;
         self.write_log(own, &votes, member.members)?;
         let directory = Directory::open(Arc::clone(disk), own)?;
-        // The member may have been restored before and have voted since. So it must ask the other members before it votes [HARD-395].
+        // This member may already have been restored once, and may have voted after that earlier restore. So it must ask the other members
+        // before it votes [HARD-395].
         directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
         directory.write_repairs(&self.repairs).map_err(failed(own))?;
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        // The identity file does not name the old set as an ancestor, so that the replica refuses every store of the old set [V7-45].
+        // Do not record in the identity file that the new set descends from the old set. The replica then refuses any application store
+        // that the old set wrote [V7-45].
         let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
         publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
         Ok(set)
     }
 
-    /// Derives the identity of the new set. The checksum covers requests, not votes, because the logs of two members may have one decree
-    /// under different ballots [V7-45].
+    /// Derives the identity of the new set from a checksum. The checksum covers requests rather than votes, because two members may have
+    /// logged the same decree under different ballots [V7-45].
     fn set_id(&self, member: &NewMember<'_>) -> SetId {
         let CommandPosition { decree, index } = self.cut();
         let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
@@ -223,7 +226,7 @@ impl RestorePoint {
         let has_begun = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name))
             && !self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
         let is_ours = has_begun && listing.history().all(|name| name == self.log_name());
-        // The root of a volume has this entry.
+        // Ignore `lost+found`, which exists at the root of a volume.
         Ok(is_ours || listing.entries.iter().all(|entry| entry.name == "lost+found"))
     }
 
@@ -238,7 +241,7 @@ impl RestorePoint {
         file.finish()
     }
 
-    /// Writes the log durably, and reads it as a starting replica would.
+    /// Writes the log durably, and verifies it by reading it as a starting replica would.
     fn write_log(&self, own: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
         let (disk, path) = (&self.logs.disk, own.join(self.log_name()));
         let mut log = NewLog::create(&**disk, &path).map_err(failed(&path))?;
@@ -271,7 +274,8 @@ impl RestorePoint {
     }
 }
 
-/// Returns the names of the logs in `dir`, and its identity file. Fails if the logs cannot continue from the decree `backup`.
+/// Returns the decrees that name the logs in `dir`, and the contents of the directory's identity file. Fails if the logs cannot be replayed
+/// on top of a backup taken at decree `backup`.
 fn examine_source(
     disk: &dyn Disk,
     dir: &Path,
@@ -299,8 +303,8 @@ fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     }
 }
 
-/// The header template for the votes of a restored log. The votes are unlinked and share one ballot, so each vote proves that the previous
-/// vote was chosen [STOR-60].
+/// The header template for the votes of a restored log. The votes carry no links to their predecessors and share one ballot, so each vote
+/// proves that the previous vote was chosen [STOR-60].
 struct NewVotes(Header);
 
 impl NewVotes {

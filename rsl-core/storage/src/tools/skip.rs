@@ -23,10 +23,10 @@ fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
     Ok((directory, read_repairs(&**disk, path)?))
 }
 
-/// Orders the stopped member of this directory to skip a command. The member will not wait for the members in `without`.
+/// Tells the stopped member in this directory to skip a command. The member will not wait for the members in `without`.
 ///
 /// # Errors
-/// When the member runs, or the directory does not show that it has never applied the command.
+/// When the member is running, or its files do not rule out that it has already applied the command.
 pub fn order_skip(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -61,7 +61,8 @@ pub fn order_skip(
         Some(unfinished) => {
             return refused(format!("this member has ended in {unfinished}, not at position {position}"));
         }
-        // Refuse, even if the command is not in this member's log. A member may apply and answer a command before logging it.
+        // This member has not recorded that it stopped while applying a command. Refuse the skip even if the command is not in this
+        // member's log, because a member may apply and answer a command before logging it.
         None => {
             return refused(format!(
                 "this member has not ended at position {position}, so it may have applied the command \
@@ -73,10 +74,10 @@ pub fn order_skip(
     directory.write_repairs(&repairs)
 }
 
-/// Takes back the order to skip a command, while the member is stopped. Returns that command.
+/// Cancels a stopped member's pending order to skip a command. Returns the position of that command.
 ///
 /// # Errors
-/// When the member runs, or has no such order any more.
+/// When the member is running, or has no such pending order.
 pub fn cancel_skip(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<CommandPosition> {
     let (directory, mut repairs) = open(disk, path)?;
     let Some(Repair::Skip { position, .. }) = repairs.pending.take() else {

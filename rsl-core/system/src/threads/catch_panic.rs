@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// For tests in debug builds: the thread with this name panics as soon as it starts.
+/// An environment variable for tests in debug builds. The thread that it names panics as soon as it starts.
 const PANIC_THREAD: &str = "RSL_PANIC_THREAD";
 
 /// Runs the body of the thread `name`. Returns the message of a panic as an error [CABI-24].

@@ -14,19 +14,20 @@ use parking_lot::Mutex;
 
 use super::{Sleeper, Threads, catch_panic, processors, wake, wake_together};
 
-/// The token of the loop's own waker. No client has the number 0.
+/// The poll token of the event loop's own waker. It cannot collide with a client's token, because no client has the number 0.
 const WAKER: Token = Token(0);
-/// How many low bits of a token the client chooses. The remaining bits hold the number of the client.
+/// The number of low bits in a poll token that the client chooses. The remaining bits identify the client.
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
-/// The number of events that are taken from the system at once.
+/// The maximum number of events that one poll call returns.
 const EVENTS: usize = 1024;
-/// How [`Turn::About`] rounds, as (threshold, step) pairs: a wake-up further away than the threshold is delayed to a multiple of the step.
-/// Clients with little work, such as a heartbeat, thus run together. Otherwise each client would cost a wake-up and a sync.
+/// The (threshold, step) pairs for rounding the wake-up time in [`Turn::About`]. A wake-up further away than the threshold is delayed to a
+/// multiple of the step. Clients with little work, such as sending a heartbeat, thus run together. Otherwise each client would need its own
+/// wake-up and sync.
 const ROUNDED: [(Duration, Duration); 2] = [
     (Duration::from_secs(1), Duration::from_millis(100)),
     (Duration::from_millis(100), Duration::from_millis(20)),
 ];
-/// There is one loop for this many processors, but at most [`MAX_LOOPS`].
+/// The number of processors per event loop. There are at most [`MAX_LOOPS`] loops.
 const PROCESSORS: usize = 2;
 const MAX_LOOPS: usize = 4;
 
@@ -40,7 +41,7 @@ pub trait Client: Send {
         let _ = token;
     }
 
-    /// Gives the client a turn, in which it handles all its pending events.
+    /// Runs the client once, so that it handles all its pending events.
     fn turn(&mut self) -> Turn;
 
     /// Called after this client has panicked. No other call follows.
@@ -65,7 +66,7 @@ pub struct EventLoops {
 }
 
 impl EventLoops {
-    /// Creates an empty group. Its loops start on demand.
+    /// Creates an empty group of event loops. The loops start on demand.
     pub fn new(threads: &Arc<Threads>) -> EventLoops {
         EventLoops { threads: Arc::clone(threads), loops: Mutex::default() }
     }
@@ -219,7 +220,7 @@ struct Clients {
 }
 
 impl EventLoop {
-    /// A loop without a thread.
+    /// Creates an event loop without starting its thread.
     fn new(threads: &Arc<Threads>) -> io::Result<Arc<EventLoop>> {
         let poll = Poll::new()?;
         Ok(Arc::new(EventLoop {

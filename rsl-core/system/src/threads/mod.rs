@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `event_loop.rs` | [`event_loop`]: threads that wait for the sockets and timers of many replicas |
 //! | `workers.rs` | [`Workers`]: threads for work that may block: callbacks, disks, transfers |
-//! | `signal.rs` | [`Signal`]: wakes whoever takes work from a queue, a thread of its own or a task of the workers |
+//! | `signal.rs` | [`Signal`]: wakes the consumer of a work queue, which is a dedicated thread or a worker task |
 //! | `wake.rs` | [`wake_together`]: wakes a thread once for many pieces of work |
 //! | `started.rs` | [`Threads`]: starts threads so that their end can be awaited |
 //! | `catch_panic.rs` | reports the panic of a thread |
@@ -46,7 +46,7 @@ pub fn is_loop_thread() -> bool {
     IS_LOOP.get()
 }
 
-/// The number of processors that this process may use. Finding it reads several files, so that happens once.
+/// Returns the number of processors that this process may use. The result is cached, because computing it reads several files.
 pub fn processors() -> usize {
     static COUNT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))

@@ -11,7 +11,7 @@ use super::Task;
 /// The result of asking a queue for its next piece of work.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next<T> {
-    /// Some work.
+    /// The next piece of work from the queue.
     Work(T),
     /// There is no work now. Only a worker task gets this result, and the task runs again after the next signal.
     Nothing,
@@ -25,7 +25,7 @@ pub enum Next<T> {
 pub struct Signal {
     changed: Condvar,
     tasks: OnceLock<Vec<Arc<Task>>>,
-    /// Whether the waiting thread looks for work instead of sleeping.
+    /// Whether the waiting thread polls for work instead of sleeping.
     polls: AtomicBool,
 }
 

@@ -1,4 +1,4 @@
-//! The threads that a runtime has started, so that it can wait for their end.
+//! Tracks the threads that a runtime has started, so that the runtime can join them.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::thread::{self, Builder, JoinHandle};
 
 use parking_lot::Mutex;
 
-/// Starts threads and remembers them.
+/// Starts threads and keeps their handles, so that they can be joined later.
 #[derive(Debug, Default)]
 pub struct Threads {
     started: Mutex<Vec<JoinHandle<()>>>,
@@ -16,8 +16,7 @@ pub struct Threads {
 impl Threads {
     /// Starts a thread that [`join_finished`](Self::join_finished) can join later.
     pub fn start(&self, builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        // The lock is taken first: the new thread may end, and be waited for, before the calling thread has recorded
-        // it.
+        // Take the lock before spawning. Otherwise another thread could try to join the new thread before its handle is recorded.
         let mut started = self.started.lock();
         started.retain(|thread| !thread.is_finished());
         started.push(builder.spawn(body)?);

@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{Sleeper, Threads, catch_panic, wake};
 
-/// If no thread has taken waiting work for this long, all threads count as blocked, and more threads start.
+/// If work is queued and no thread has taken any for this long, all threads are assumed to be blocked, and more threads are started.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
 /// Another thread is started when a job has been queued for this long, because the running callbacks may be blocked. This does not apply
 /// above [`MANY`] threads, where the delay comes from a lack of CPU time.
@@ -25,7 +25,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// The maximum number of threads in a group whose work waits for disks or the network.
 const MAX_THREADS: usize = 1024;
 
-/// A group of threads that starts more when all are busy.
+/// A thread pool that grows when all its threads are busy.
 #[derive(Debug)]
 pub struct Workers {
     threads: Arc<Threads>,
@@ -52,11 +52,11 @@ struct State {
     /// Whether the keeper thread runs. The keeper fires the timers, and adds threads when work waits for too long.
     keeps: bool,
     keeper_wakes_at: Option<Instant>,
-    /// How often the idle threads were told to end.
+    /// The number of times that the idle threads were told to end.
     dismissals: u64,
 }
 
-/// The time of a wake-up, and a number that makes it unique.
+/// The time of a wake-up, and a number that distinguishes timers with the same time.
 type Timer = (Instant, u64);
 
 enum Work {
@@ -74,7 +74,7 @@ impl Sleeper for Workers {
             && state.threads < self.usual
             && let Err(error) = self.start_thread(&mut state)
         {
-            // The keeper thread tries again later.
+            // The keeper thread, which adds threads when work is waiting, tries again later.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
         // Only one thread is woken, and its first job may hang. So the keeper thread, which adds threads when work waits, must watch the
@@ -120,7 +120,7 @@ impl Workers {
         Arc::new(Workers { threads, name, usual, is_for_callbacks, state, work, keeper })
     }
 
-    /// Ends the threads that have nothing to do. New work starts new ones.
+    /// Stops the idle threads. New threads are started when more work arrives.
     pub fn dismiss(&self) {
         self.state.lock().dismissals += 1;
         self.work.notify_all();
@@ -183,7 +183,7 @@ impl Workers {
         }
     }
 
-    /// The body of a thread.
+    /// The main loop of a worker thread.
     fn work(self: &Arc<Self>) {
         let mut state = self.state.lock();
         loop {
@@ -210,7 +210,8 @@ impl Workers {
         }
     }
 
-    /// The body of the keeper: wakes tasks at their time, and wakes or starts threads when work waits for too long.
+    /// The main loop of the keeper thread. It wakes each task when the task's timer is due, and wakes or starts worker threads when work
+    /// waits for too long.
     fn keep(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let mut dismissals = state.dismissals;
@@ -265,7 +266,7 @@ pub struct Task {
     workers: Arc<Workers>,
     state: AtomicU8,
     body: Mutex<Option<Box<dyn FnMut() -> bool + Send>>>,
-    /// The next wake-up. It changes only while the state of the workers is locked.
+    /// The timer for the task's next wake-up. It changes only while `Workers::state` is locked.
     timer: Mutex<Option<Timer>>,
 }
 
@@ -276,7 +277,7 @@ impl fmt::Debug for Task {
 }
 
 impl Task {
-    /// A task whose `body` does the pending work. `body` returns true when the task has ended, and is then dropped.
+    /// Creates a task that calls `body` to do its pending work. When `body` returns true, the task has finished, and `body` is dropped.
     pub fn new(workers: &Arc<Workers>, body: impl FnMut() -> bool + Send + 'static) -> Arc<Task> {
         let state = AtomicU8::new(IDLE_TASK);
         let body = Mutex::new(Some(Box::new(body) as _));

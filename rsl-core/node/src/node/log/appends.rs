@@ -13,10 +13,11 @@ pub(crate) struct Appends {
     /// The last append, and the last one that is known to be durable.
     last: AppendSeq,
     durable: AppendSeq,
-    /// Batches with votes that may not be durable yet: the last append and the lowest decree of each.
+    /// The batches whose log entries may not be durable yet. Each element holds the sequence number of the batch's last append, and the
+    /// batch's lowest decree.
     unlogged: VecDeque<(AppendSeq, Decree)>,
-    /// The latest contents for the progress file. If their write is still pending, the second value is the append that must become durable
-    /// first.
+    /// The latest contents for the progress file. If they have yet to be written, the second value is the log append that must be durable
+    /// before that write.
     note: Option<(format::Progress, Option<AppendSeq>)>,
     pub(crate) outbox: Outbox,
 }
@@ -26,7 +27,7 @@ impl Appends {
         Appends { outbox: Outbox::with_limits(limits), ..Appends::default() }
     }
 
-    /// Whether records are on their way to the disk.
+    /// Whether any appended log records are not durable yet.
     pub(crate) fn are_pending(&self) -> bool {
         self.durable < self.last
     }
@@ -36,8 +37,9 @@ impl Appends {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
-    /// Returns the progress-file update to write with the current batch, if any. A new log file or configuration is written at once, before
-    /// its first record is acknowledged. Other updates are deferred to a later batch, so that they delay no acknowledgement [HARD-398].
+    /// Returns the update of the progress file to write with the current batch, if any. An update that names a new log file or
+    /// configuration is written at once, before the first record in that file or configuration is acknowledged. Other updates are deferred
+    /// to a later batch, so that they delay no acknowledgement [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();

@@ -1,15 +1,15 @@
-//! Decides when waiting requests go to the engine. Only one decree is voted on at a time, and requests that arrive
-//! meanwhile wait for the next one.
+//! Decides when waiting requests are passed to the engine. Without pipelining, only one log entry is in flight at a time, and requests that
+//! arrive meanwhile wait for the next entry.
 //!
-//! A client with one request in flight sends the next request when it receives an answer. The next vote therefore
-//! waits briefly for these clients. Without that wait half of them would always miss the vote, and every request
-//! would wait for two votes. If the clients do not return within the time of a vote, the wait is soon skipped.
+//! A client with one request in flight sends its next request when it receives the answer. The next entry therefore waits briefly for these
+//! clients. Otherwise half of them would always miss that entry, and every request would take as long as two commits. If the clients do not
+//! send within the time of one commit, the wait is soon skipped.
 //!
-//! With several votes in flight, requests that arrive during a vote need not wait for its end. That helps if a vote mostly waits for the
-//! network. If a vote mostly waits for the disk, the next vote would only queue there too, and more votes cost more writes. Only long votes
-//! overlap then.
+//! With pipelining, new requests need not wait for the previous entry to commit. That helps if the network is the bottleneck. If the disk
+//! is the bottleneck, the next entry would only queue for the disk too, and more entries cost more writes. In that case only large entries
+//! overlap.
 //!
-//! A secondary batches the requests that it forwards in the same way. Its "vote" lasts until they are committed.
+//! A secondary batches the requests that it forwards in the same way. Its batch counts as in flight until the requests are committed.
 
 mod pace;
 
@@ -27,14 +27,14 @@ use crate::types::Instant;
 /// out inside the engine.
 const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
-/// The longest wait for returning clients, however slow the last vote was.
+/// The maximum time to wait for clients to send their next requests, however long the last log entry took.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
-/// The maximum number of consecutive votes after which the wait is skipped.
+/// The maximum number of consecutive log entries that are proposed without waiting for the clients' next requests.
 const MAX_SKIPPED_WAITS: u32 = 1024;
 
-/// From this size on, the duration of a vote depends mostly on its size. A larger batch would save little, and leave disk or
-/// processors idle.
+/// The size at which a log entry counts as full. Above this size, the commit latency depends mostly on the size. A larger batch would gain
+/// little, and would leave the disk or the processors idle.
 const FULL_VOTE_BYTES: usize = 512 * 1024;
 
 /// The batching state of one replica.
@@ -46,20 +46,21 @@ pub(crate) struct BatchDelay {
     /// The number of requests in the current or last vote, and when they were passed to the engine.
     sent: usize,
     sent_at: Instant,
-    /// When this many requests are queued, they are sent without waiting for the current vote or for more clients.
+    /// When this many requests are queued, they are sent without waiting for the log entry in flight or for more clients.
     full: usize,
-    /// The duration of the last vote.
+    /// The commit latency of the last log entry.
     vote: Duration,
-    /// For how many more votes the wait for returning clients is skipped.
+    /// The number of further log entries that are proposed without waiting for the clients' next requests.
     rest: u32,
-    /// The number of votes for which waiting is skipped after the next unsuccessful wait for clients.
+    /// The backoff: if the next wait for clients times out, this many log entries are then sent without waiting.
     next_rest: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
     pace: Pace,
     /// The time at which the buffered requests go to the engine, even if the previous entry is still in flight.
     leaves_at: Option<Instant>,
-    /// A score of recent overlaps, at most 8: a vote that begins during another adds 2, and the end of a vote subtracts 1.
+    /// A score from 0 to 8 for how often log entries have overlapped recently. It rises by 2 when an entry is proposed while another is in
+    /// flight, and falls by 1 when an entry commits.
     overlaps: u8,
 }
 
@@ -69,9 +70,10 @@ enum Phase {
     Idle,
     /// Requests are waiting, and are to be sent at once.
     Due,
-    /// A vote with requests is in progress.
+    /// A log entry with requests is in flight.
     Voting { until: Instant },
-    /// The vote was chosen, and its clients are receiving their answers.
+    /// The last log entry is committed, and its clients are receiving their answers. The next entry waits for `wanted` requests, or for the
+    /// deadline `until`.
     Returning { wanted: usize, until: Instant },
 }
 
@@ -141,8 +143,8 @@ impl BatchDelay {
         taken
     }
 
-    /// Whether the waiting requests go to the engine during the current vote. If they do not, arranges that the loop is woken when enough
-    /// requests have arrived.
+    /// Returns whether to pass the waiting requests to the engine while the current log entry is still in flight. If not, arranges for the
+    /// event loop to be woken once enough requests have arrived.
     fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
         let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
@@ -159,7 +161,7 @@ impl BatchDelay {
         false
     }
 
-    /// The number of requests, sized like those in `taken`, that fill a vote. A full vote begins without waiting.
+    /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full entry is proposed without delay.
     fn full_after(&self, taken: &Taken) -> usize {
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
@@ -175,12 +177,12 @@ impl BatchDelay {
         FULL_VOTE_BYTES.div_ceil((bytes / count).max(1))
     }
 
-    /// Whether several votes may be in flight.
+    /// Sets whether several log entries may be in flight at once.
     pub(crate) const fn set_pipelining(&mut self, yes: bool) {
         self.is_pipelining = yes;
     }
 
-    /// Whether the next requests are likely to arrive during the present vote.
+    /// Whether more requests are likely to arrive while the current log entry is in flight.
     pub(crate) const fn overlaps(&self) -> bool {
         self.overlaps > 0
     }
@@ -190,13 +192,13 @@ impl BatchDelay {
         self.pace.written(took);
     }
 
-    /// Whether a vote may begin during the present one.
+    /// Whether the next log entry may be proposed while the current one is still in flight.
     fn may_overlap(&self) -> bool {
         self.is_pipelining && self.pace.is_network_bound()
     }
 
-    /// Records whether the clients sent their next requests in time. After a miss, the wait for clients backs off exponentially, because a
-    /// miss costs more than a hit gains.
+    /// Records whether the clients sent their next requests in time. If they did not, the next waits are skipped, with exponential backoff.
+    /// A useless wait costs more time than a successful wait saves.
     fn learn(&mut self, came: bool) {
         if came {
             self.next_rest = (self.next_rest / 2).max(1);
@@ -206,14 +208,14 @@ impl BatchDelay {
         }
     }
 
-    /// Reports that the requests which this replica has forwarded are committed, or were returned.
+    /// Called when the requests that this replica forwarded to the primary have been committed or handed back.
     pub(crate) fn forwards_ended(&mut self, now: Instant, request_queue: &RequestQueue) {
         if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
             self.await_clients(now, now.since(self.sent_at), request_queue);
         }
     }
 
-    /// Reports that the engine's vote was chosen after the duration `vote`.
+    /// Records that the engine has committed a log entry. `vote` is the entry's commit latency.
     pub(crate) fn voted(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
         self.pace.voted(now, vote);
         if matches!(self.phase, Phase::Voting { .. }) {
@@ -221,12 +223,14 @@ impl BatchDelay {
         }
     }
 
-    /// Decides how long the next vote waits for the clients of the last vote, whose duration was `vote`.
+    /// Decides how long to delay the next log entry, so that the clients of the last entry can send their next requests. `vote` is the time
+    /// that the last entry took.
     fn await_clients(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
         self.vote = vote;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
-            // While votes overlap, `Pace` decides when the next vote begins, regardless of when earlier votes end.
+            // While several log entries are in flight, `Pace` decides when the next one is proposed, regardless of when the earlier ones
+            // commit.
             if self.begins_early(now, request_queue) {
                 self.leaves_at = Some(now);
             }
@@ -236,8 +240,9 @@ impl BatchDelay {
         let all = self.sent.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
-        // If few requests are waiting, most clients were in the last vote and send again only after their answers, so wait for a whole
-        // vote's duration. Otherwise requests arrive independently of the answers, and five eighths of that duration is enough.
+        // If few requests are waiting, most clients had a request in the last log entry, and send the next one only after they get the
+        // answer. Wait for as long as that entry took. Otherwise, requests arrive independently of the answers, and five eighths of that
+        // time is enough.
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
         let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;

@@ -1,5 +1,5 @@
-//! Checks that the connections to the peers deliver messages. A successful TCP write does not prove that: a proxy may have
-//! lost its other side.
+//! Checks that the connections to the peers deliver messages. A successful TCP write does not prove that: a proxy may have lost its onward
+//! connection.
 //!
 //! Only an answer on the same connection proves delivery. After an unanswered question the replica sends a status query, which every member
 //! answers at once. If that query gets no answer either and no bytes move, the replica replaces the connection. Whenever a connection has
@@ -15,13 +15,13 @@ use crate::node::right_to_vote::REPEAT_INTERVAL;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
 
-/// The minimum time that a connection must be silent before it is replaced. One or two lost packets must not cause that.
+/// The minimum time that a connection must be silent before it is replaced. It is long enough to tolerate one or two lost packets.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
 /// The pause before the second resend to a peer that answers nothing. Each further pause is twice as long.
 const FIRST_RESEND_PAUSE: Duration = Duration::from_millis(20);
-/// The time between two receipts for a long message.
+/// The interval between `Receipt` messages, which tell a peer that its large message is still arriving.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
-/// The slowest rate that is assumed for a peer that sends no receipts, in microseconds per byte: 1 Mbit/s.
+/// The slowest transfer speed to assume for a peer that sends no `Receipt` messages, in microseconds per byte. This equals 1 Mbit/s.
 const MAX_MICROS_PER_BYTE: u64 = 8;
 
 /// An action to take on a silent or closed connection.
@@ -32,7 +32,7 @@ pub(crate) enum Remedy {
     SendAgain,
 }
 
-/// The wait for an answer on one connection.
+/// Tracks how long one connection has been waiting for a reply.
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     until: Instant,
@@ -69,7 +69,7 @@ pub(crate) struct Links {
     patience: Duration,
     /// No link has a deadline before this time.
     due_at: Option<Instant>,
-    /// The peers to or from which part of a long message was transferred since the last turn.
+    /// The peers with which part of a large message was exchanged since the last iteration of the event loop.
     moving: Vec<MemberId>,
 }
 
@@ -94,7 +94,7 @@ impl Links {
         self.links = peers.map(|member| (member, earlier.remove(&member).unwrap_or_default())).collect();
     }
 
-    /// Sends the receipts and the probes that are due, and replaces connections.
+    /// Sends the `Receipt` messages and liveness probes that are due, and replaces unresponsive connections.
     pub(crate) fn watch(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
         if self.moving.is_empty() && self.deadline().is_none_or(|at| now < at) {
@@ -120,7 +120,8 @@ impl Links {
         }
     }
 
-    /// Limits votes to the smallest size that any member accepts, because a member closes the connection at a longer packet.
+    /// Limits the size of log entries to the lowest limit of any member, because a member closes the connection if it receives a larger
+    /// packet.
     pub(crate) fn agree_on_limit(&self, cx: &mut Context, now: Instant) {
         let own = cx.settings.engine.max_vote_len;
         for (limit, member) in self.limits().filter(|(limit, _)| *limit != own) {
@@ -138,7 +139,7 @@ impl Links {
         self.moving.push(member);
     }
 
-    /// The longest vote that each peer accepts, if the peer has announced a limit.
+    /// Returns the maximum size of a log entry that each peer accepts, for the peers that have announced a limit.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
         self.links
             .iter()
@@ -176,7 +177,7 @@ impl Links {
         }
     }
 
-    /// Records an answer on the connection to this member. Returns whether the answer announces a new limit for votes.
+    /// Records a reply on the connection to a member. Returns whether the reply announces a new maximum size for log entries.
     pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
         (link.silence, link.pause) = (None, Duration::ZERO);
@@ -202,7 +203,7 @@ impl Links {
         announcement.voting_status.map(|_| announcement.incarnation)
     }
 
-    /// The incarnation of the process that answers at the address of this member, whatever its release.
+    /// Returns the incarnation (process identifier) of the replica that answers at this member's address, whichever release it runs.
     pub(crate) fn process(&self, member: MemberId) -> Option<u64> {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
@@ -212,7 +213,7 @@ impl Links {
         self.process(member).is_some() && self.summarized_process(member).is_none()
     }
 
-    /// Extends the wait for an answer, which may be queued behind a long message that is still moving to or from this member.
+    /// Extends the reply timeout for `member`, because the reply may be queued behind a large message that is still being sent or received.
     pub(crate) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
             *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
@@ -239,8 +240,8 @@ impl Links {
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }
 
-    /// Returns the actions that are due for silent connections. A connection that is closed or has unsent packets is left to the send
-    /// timeout, because a probe would only be queued after those packets.
+    /// Returns the actions that are due for silent connections. Skips connections that are closed or have unsent packets, because a probe
+    /// would only wait in the queue. The send timeout handles those connections.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
@@ -272,7 +273,8 @@ pub(crate) fn probe(core: &Engine, member: MemberId) -> Action {
     Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 
-/// Whether a message of this kind expects an answer. The kinds below are excluded, or an idle set would send probes all the time.
+/// Whether a message of this kind expects an answer. The kinds below are excluded, because an idle set would otherwise send probes all the
+/// time.
 const fn is_question(kind: Kind) -> bool {
     !matches!(
         kind,

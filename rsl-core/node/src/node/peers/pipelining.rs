@@ -28,10 +28,11 @@ impl PipeliningSwitch {
         }
     }
 
-    /// Whether a primary may begin pipelining in this turn. It may if the operator wants pipelining, and all other members are connected
-    /// and know version 7. A new set does not wait for its last founder. `None` if there is nothing to decide.
+    /// Returns whether a primary may start pipelining now, or `None` if there is nothing to decide. Pipelining may start if the operator
+    /// wants it, and if all other members are connected and support protocol version 7. A new set does not wait for its last founder.
     ///
-    /// The decision is made in every role, because a replica proposes its first vote in the turn in which it becomes primary.
+    /// The decision is made in every role, because a replica proposes its first entry in the same loop iteration in which it becomes
+    /// primary.
     pub(crate) fn may_begin(
         &mut self,
         now: Instant,

@@ -1,7 +1,7 @@
-//! Warns the operator about stranded members: those that cannot follow the set, because their library lacks a feature that the set uses.
+//! Warns the operator about stranded members. A member is stranded if its library lacks a feature that the set uses.
 //!
-//! A running set checks its members before it enables such a feature. Founders cannot, because a majority of them begins without the
-//! others. A stranded legacy member logs nothing useful itself.
+//! A running set checks all members before it enables such a feature. A new set cannot do so, because a majority of the founders starts
+//! without waiting for the others. A stranded legacy member logs nothing useful itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Obstacle {
         used.into_iter().filter_map(|(obstacle, is_used)| is_used.then_some(obstacle)).collect()
     }
 
-    /// Whether this obstacle prevents a member with these features from following the set.
+    /// Whether a member that announces `features` is unable to follow a set that uses this feature.
     const fn hinders(self, features: u64) -> bool {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
@@ -114,8 +114,8 @@ impl Founding {
         }
     }
 
-    /// Returns why a member with these features cannot follow the set, if it cannot. The text has no subject, so the caller must prefix it
-    /// with the member.
+    /// Returns why a member with these features cannot follow the set, if it cannot. The text is a sentence without a subject, so the
+    /// caller must put the member's name in front.
     fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
         let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());

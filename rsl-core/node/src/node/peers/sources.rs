@@ -25,7 +25,7 @@ impl Inviters {
         limits: &Limits,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        // If this replica has no set identity, the sender must match a member in its checkpoint by id and address.
+        // If this replica has no set identity, the sender's id and address must match a member that is listed in this replica's checkpoint.
         let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
         let own = *state.set_identity.lock();
         let is_of_this_set = match own {
@@ -62,11 +62,12 @@ pub struct Sources {
 /// What to do about the checkpoint of a peer.
 #[derive(Debug)]
 pub enum Offer {
-    /// Send this request, and copy the answer.
+    /// Send this request to the peer, and copy the checkpoint that the peer returns.
     Copy(Box<Message>, CheckpointInfo),
-    /// Both members have only the checkpoint of their bootstrap. Like the legacy library, keep the existing file and report success.
+    /// Both this replica and the peer have only the checkpoint that was written at bootstrap. As the legacy library does, keep the existing
+    /// file and report success.
     Same(CheckpointInfo),
-    /// Ask another peer.
+    /// The peer's checkpoint is too old. Ask another peer.
     TooOld,
 }
 

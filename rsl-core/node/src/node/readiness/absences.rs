@@ -10,7 +10,7 @@ use crate::wire::Message;
 /// The interval between checks, and the interval between repeated warnings about the same member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of election delays before the first warning.
+/// The operator is first warned when a member has been absent for this many election delays.
 const DELAYS_BEFORE_WARNING: u32 = 3;
 
 /// A period in which the set cannot count on a member.
@@ -28,7 +28,7 @@ struct Excuse {
     follows: bool,
 }
 
-/// A line for the operator.
+/// A diagnostic message for the operator about an absent member.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum News {
     Out { member: MemberId, seconds: u64, why: String },

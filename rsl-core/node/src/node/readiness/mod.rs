@@ -16,15 +16,17 @@ use crate::types::{Instant, MemberId};
 /// What is wrong with this replica.
 #[derive(Debug)]
 pub(crate) struct Trouble {
-    /// How this replica differs from other members, unless a majority agrees with it.
+    /// Describes how this replica has diverged from other members. `None` if it has not, or if a majority agrees with this replica.
     pub(crate) difference: Option<String>,
     pub(crate) has_other_history: bool,
     pub(crate) has_lost_files: bool,
     /// A reason for not being ready that already has its own message in the diagnostic log.
     pub(crate) reported: Option<String>,
-    /// Set while the replica waits for its set's identity or members. This reason takes precedence over the engine's reasons.
+    /// Set while the replica waits to learn its set's identity or members. This takes precedence over the engine's reasons why the replica
+    /// is not ready.
     pub(crate) awaited_identity: Option<String>,
-    /// Set while a newer build has yet to match an agreed digest. This reason is reported only if the engine has none.
+    /// Set while the state of an upgraded member has yet to match an agreed digest. This is reported only if the engine has no other reason
+    /// why the replica is not ready.
     pub(crate) awaited_confirmation: Option<String>,
 }
 
@@ -47,7 +49,7 @@ pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: 
     })
 }
 
-/// If a member that the engine is waiting for has refused this replica, describes that refusal. The engine only sees silence, and would
+/// Describes the refusal if a member that the engine is waiting for has refused this replica. The engine never sees refusals, so it would
 /// wrongly advise the operator to start that member or to vouch.
 fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })

@@ -9,10 +9,11 @@ use crate::format::Subject;
 use crate::shared::{Basis, Comparison, Verdict, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
-/// How long a difference waits for a majority on either side, before it is reported as undecided.
+/// When members differ, this is how long to wait for a majority to agree with either side. After that, the difference is reported as
+/// undecided.
 pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
-/// A diverged member is no longer reported after it has been silent for this long. Running members resend their
-/// checksums more often than this.
+/// The operator is no longer told about a diverged member once that member has been silent for this long. Running members resend their
+/// checksums at a shorter interval.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 
 const CHOOSE_STATE: &str =
@@ -21,14 +22,14 @@ const CHOOSE_STATE: &str =
 /// A range of decrees, given by its first and its last decree.
 pub(crate) type Decrees = (Decree, Decree);
 
-/// What is known of one process of another member.
+/// What this replica knows about a peer's current process.
 #[derive(Debug)]
 struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
     /// `same` is the range of decrees in which the peer agrees with this replica. `different` is the range that contains a difference, with
-    /// the time of its discovery. That range only shrinks.
+    /// the time of its discovery. The range in `different` can only shrink.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
@@ -40,7 +41,7 @@ pub(crate) enum Difference {
     Theirs(MemberId, Decrees),
     /// The named member and this replica differ, and neither is known to have a majority on its side.
     Undecided(MemberId, Decrees),
-    /// A majority agrees on a value that differs from this replica's.
+    /// This replica has diverged: a majority agrees on a different value.
     Own(Decrees),
     /// This replica's state does not match a digest in the log. The alert tells the operator to use `next_version` as the service's version
     /// if the digest was changed on purpose.
@@ -156,7 +157,7 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
-        // An empty sample means that the sender has stopped because it has diverged. The sender reports that itself.
+        // The sender sends no checksums if it has diverged and stopped. It alerts the operator about that itself.
         if sample.is_empty() {
             return;
         }
@@ -180,8 +181,8 @@ impl Differences {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
-    /// Returns a peer's history hashes that include the hash at `decree`, preferring the sample that reaches back furthest. The result is
-    /// empty if no peer has reported that hash, or if another such sample contradicts the preferred sample.
+    /// Returns the history hashes that one peer has reported. Only lists that contain a hash for `decree` qualify, and the list that starts
+    /// earliest is chosen. The result is empty if no list qualifies, or if another qualifying list contradicts the chosen one.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
@@ -193,11 +194,12 @@ impl Differences {
             .unwrap_or_default()
     }
 
-    /// Compares this replica's checksums with the other members' last samples. This replica may have executed more since those arrived.
+    /// Compares this replica's checksums with those that the other members last sent. This replica may have executed more decrees since
+    /// their checksums arrived.
     pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
-            // Only a sample that begins before the known range of a difference can narrow that range. Any other sample
-            // may miss the first differing decree.
+            // If a range of decrees is already known to contain a difference, only checksums that start before the range can narrow it.
+            // Checksums that start later may miss the first differing decree.
             let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
             match (compare(&own, &peer.sample), &mut peer.different) {
                 (Some(Comparison::Same(first, last)), None) => {
@@ -215,7 +217,7 @@ impl Differences {
         }
     }
 
-    /// The most serious difference.
+    /// Returns the most serious difference between this replica and another member, and which side is wrong.
     pub(crate) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
         let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;

@@ -3,8 +3,8 @@
 //! A replica cannot tell that its directory is an old copy, or that its member has since voted from another directory. The other members
 //! can. Each directory has a counter, its *generation*, which rises whenever the member gets the right to vote. Members report their
 //! generation and how far their log reaches. If a member returns with a lower generation or a shorter log, the others refuse it and tell it
-//! why. That member then catches up before it votes. A machine restored from a memory snapshot does not restart its replica, so a member's
-//! messages are also compared with its earlier reports.
+//! why. That member then catches up before it votes. A host that is restored from a memory snapshot loses data without restarting its
+//! replica. To detect that, the messages of a running member are also compared with its earlier reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use crate::format::{DirectoryRecord, MemberRecord};
 use crate::types::{Decree, DirectoryId, MemberId};
 use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 
-/// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
+/// An upper bound for directory generations, which is higher than any real decree. Without it, a huge value from a peer could cause an
+/// overflow when the next generation is computed.
 const MAX_GENERATION: u64 = 1 << 62;
 
 /// Another member's report about its log: a committed decree that is durable there, and the [rank](Reach::rank) of the newest entry's
@@ -47,21 +48,22 @@ struct Known {
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// The generation of this directory, and the highest generation that any peer remembers for this member.
+    /// `own` is the generation of this directory, a counter that rises whenever the member gets the right to vote. The next field is the
+    /// highest generation that any peer remembers for this member.
     own: u64,
     remembered: Option<u64>,
-    /// The highest `Demand` from a peer that this directory has failed to meet.
+    /// The highest generation and log position that a peer expected of this directory, and that the directory did not have.
     unmet: Option<Demand>,
     /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to vote.
     began_with: Reach,
     is_in_doubt: bool,
-    /// The other members of the configuration, and what is known of them.
+    /// The other members of the configuration. `members` holds the directory generation and log position that each of them last reported.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Known>,
-    /// For each member, the id of the directory from which it reported its remembered generation. Covers only reports
-    /// since this replica started.
+    /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the reports received since this
+    /// replica started.
     directories: BTreeMap<MemberId, DirectoryId>,
-    /// What still has to be written to the identity file: a new generation, or only the progress of a member.
+    /// These two flags say what still has to be written to the identity file: a peer's new generation, or only a peer's new log position.
     has_new_generation: bool,
     has_progress: bool,
 }
@@ -73,7 +75,8 @@ impl Generations {
             let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
             (stored.member, Known { demand, incarnation: stored.incarnation })
         };
-        // Include the entries that the member knows it has lost, so that a known loss does not make its directory look outdated.
+        // Count the entries that this member already knows it has lost as part of its log. Otherwise that known loss would make its
+        // directory look outdated.
         let (reach, missing) = (core.reach(), core.has_held());
         Generations {
             own: record.generation,
@@ -117,8 +120,8 @@ impl Generations {
             return false;
         }
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Reach::ALL);
-        // Choose a generation above the newest decree too. It then exceeds all of this member's earlier generations, even those that no
-        // peer has reported. A founder has no earlier generation, so it skips this step.
+        // Also make the new generation higher than the newest decree. The generation then exceeds all earlier generations of this member,
+        // even those that no peer has reported. A founder has no earlier generation, so it skips this step.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
             self.own =
                 self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
@@ -149,9 +152,9 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// The minimum generation and log position that the caller's directory must have. If the member now uses a
-    /// different directory, the generation must be higher than the remembered one. Generation 0 is exempt: it belongs
-    /// to a founder, which may only have lost its identity file.
+    /// Returns the minimum generation and log position that the directory of the peer `caller` must have. If the peer now uses a different
+    /// directory, its generation must be higher than the remembered one. Generation 0 is exempt, because it belongs to a founder, which may
+    /// have lost nothing but its identity file.
     fn demand(&self, caller: &Caller) -> Option<Demand> {
         let Demand { generation, held } = self.members.get(&caller.member)?.demand;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
@@ -163,7 +166,7 @@ impl Generations {
         self.members.get(&caller.member).is_some_and(|known| known.incarnation == caller.incarnation)
     }
 
-    /// Whether the caller has started with a lower generation or a shorter log than this replica remembers for that member.
+    /// Whether the peer `caller` started with a lower directory generation or a shorter log than this replica remembers for that member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
         // For a member of an earlier release, only the length of its log is known.
@@ -173,8 +176,8 @@ impl Generations {
             && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
     }
 
-    /// Whether this message shows a shorter log than the sending process has reported before. Such a message must be ignored. It may merely
-    /// be delayed, so only the sender can tell whether its directory is outdated.
+    /// Whether this message implies a shorter log than the same process has reported before. Such a message must be ignored. It does not
+    /// prove data loss, because it may just have been delayed. Only the sender can tell whether its directory is outdated.
     pub(crate) fn has_shrunk(&self, caller: &Caller, message: &Message) -> bool {
         let (decree, linked_ballot) = match (message, message.kind()) {
             (Message::Vote(vote), _) => (vote.decree(), vote.is_linked().then(|| vote.ballot().id)),
@@ -195,8 +198,8 @@ impl Generations {
         self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
     }
 
-    /// Adds to `reminder` the generation and log position that this replica remembers for the caller. Returns false if
-    /// it remembers nothing.
+    /// Adds to `reminder` the generation and log position that this replica remembers for the peer `caller`. Returns false if it remembers
+    /// nothing.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
         (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
@@ -208,8 +211,8 @@ impl Generations {
         true
     }
 
-    /// Records the caller's generation, and what its log holds. The caller must have passed the check at its member's address: a copy
-    /// of the directory that runs elsewhere must not raise these values.
+    /// Records the directory generation and log position of the peer `caller`. The peer must have passed the sender check and must run at
+    /// its listed address. Otherwise a copy of its directory that runs elsewhere could raise these values.
     pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
@@ -226,7 +229,8 @@ impl Generations {
         }
     }
 
-    /// Forgets a member that runs the legacy library or an early release, because those do not maintain the generation.
+    /// Forgets the directory generation of a member that runs the legacy library or an early release. Those libraries do not update the
+    /// generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }

@@ -1,4 +1,5 @@
-//! Maintains the identity file of a running replica, and the statement of its configuration and history that it sends to others [V7-25].
+//! Maintains the identity file of a running replica. Also builds the `Statement`, which tells other members this replica's configuration
+//! and history [V7-25].
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -16,20 +17,20 @@ use crate::start::Started;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, ListHash, Message, Reminder, Statement, Supplement};
 
-/// The progress of the other members is written at most this often. An older value is still a valid lower bound.
+/// The minimum interval between writes of the other members' progress to the identity file. A stale value is still a valid lower bound.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// For this many election delays after startup, a replica without a set waits for its listed members before it accepts an
-/// invitation from any other replica.
+/// For this many election delays after startup, a replica without a set identity accepts invitations only from the members in its own list,
+/// unless all of them have already replied.
 const LIST_DELAYS: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
 struct Write {
-    /// The `SetClaim` (this member's position on the set's identity) that is being written. The agreement on the identity continues once
-    /// the claim is durable.
+    /// The `SetClaim` that is being written, which holds this member's state in the agreement on the set's identity. The agreement
+    /// continues once the write is durable.
     claim: Option<SetClaim>,
 }
 
@@ -38,7 +39,7 @@ struct Write {
 pub(crate) struct IdentityState {
     pub(crate) machine: SetIdentity,
     pub(crate) generations: Generations,
-    /// The newest contents of the file.
+    /// The latest contents of the identity file.
     record: DirectoryRecord,
     files: Arc<Files>,
     history: Arc<Mutex<History>>,
@@ -46,14 +47,15 @@ pub(crate) struct IdentityState {
     configuration: Configuration,
     /// Whether this replica was primary, and which checkpoint was current, when it last announced itself to its peers.
     announced: (bool, Option<Decree>),
-    /// The decree of the last checkpoint that the engine has ordered.
+    /// The decree of the last checkpoint that the engine asked to save.
     saving: Option<Decree>,
-    /// The checkpoint that last triggered a write of the identity file. Used only while the identity is provisional [V7-48].
+    /// The checkpoint that last triggered a write of the identity file. Used only while the set's identity is provisional, which means that
+    /// the set may still return to the legacy library [V7-48].
     bound_to: Option<Decree>,
     /// The history hashes for the checkpoint that is being copied, as a peer has reported them.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
-    /// The file has to be written before the next message or record.
+    /// True if the identity file must be written before the next message is sent or the next log record is written.
     pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
@@ -121,7 +123,8 @@ impl IdentityState {
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
     pub(crate) fn is_adrift(&self, core: &Engine) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
-        // A member that has never voted counts as new even if its log has entries, because their source had no set identity.
+        // A member that has never voted counts as new even if its log has entries. It received those entries from a replica that had no set
+        // identity.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
         self.machine.settled().is_none()
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
@@ -160,7 +163,7 @@ impl IdentityState {
         self.record.past.has_lost_identity = false;
     }
 
-    /// Makes the directory a part of this set. The identity file is written before the first record.
+    /// Makes the member directory a part of `set`. The identity file is written before the first log record.
     pub(crate) fn adopt(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         self.machine.adopt(now, set);
         self.record.identity.claim = self.machine.announcement().claim;
@@ -175,7 +178,7 @@ impl IdentityState {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
 
-    /// Whether the set has had legacy members, and may have them again [V7-48].
+    /// Whether the set's identity is provisional, because the set has had legacy members and may have them again [V7-48].
     pub(crate) const fn is_provisional(&self) -> bool {
         self.record.is_provisional
     }
@@ -222,7 +225,8 @@ impl IdentityState {
     }
 
     fn remember_releases(&mut self) {
-        // The list comes from the configuration, because `machine` knows no members until the first turn has ended.
+        // Take the members from the configuration, because `self.machine` does not know them until the first iteration of the event loop
+        // has ended.
         let members = self.configuration.members.nodes.iter().map(|node| node.id);
         let others = members.filter(|member| *member != self.record.identity.member);
         let entry = |member| Some(Past::release(member, self.features_of(member)?));
@@ -240,7 +244,7 @@ impl IdentityState {
     /// Records which founders this member or its peers have seen running. The record is kept until this member first votes.
     ///
     /// Those founders may have committed entries while this member was cut off. If one of them later loses its directory, the record shows
-    /// that it is not new [V7-54].
+    /// that this founder has run before [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
@@ -261,8 +265,8 @@ impl IdentityState {
         if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
     }
 
-    /// Whether this member, whose log may be incomplete, may found a set. That depends on its recorded past and on the
-    /// listed members' reports [V7-54].
+    /// Decides whether this member may found a set although its log may be incomplete. The decision depends on what the identity file
+    /// records about the member's past, and on what the other listed members report [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
@@ -367,7 +371,8 @@ impl IdentityState {
         );
         let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
         (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
-        // The set identity is provisional only while a return to the legacy library is possible. Pipelining rules that out.
+        // The set identity is provisional only while a return to the legacy library is possible. Once the set uses pipelining, no such
+        // return is possible.
         let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
         if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
             self.generations.note_unwritten();

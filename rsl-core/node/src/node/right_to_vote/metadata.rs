@@ -1,6 +1,7 @@
 //! Writes of metadata: the small files in which a member directory records its own state [HARD-395].
 //!
-//! The loop waits for no file. The log's writer writes metadata before the records of its turn, and messages wait until it is durable.
+//! The event loop never blocks on a file. The log writer writes the metadata before the log records from the same loop iteration. Outgoing
+//! messages are held back until the metadata is durable.
 
 use std::{io, mem};
 
@@ -10,7 +11,7 @@ use crate::format::{Promise, Repairs};
 use crate::node::Action;
 use crate::types::Position;
 
-/// A change of one of the directory's small files.
+/// A change to one of the metadata files in the member directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataWrite {
     /// Removes the marker file of `rsl vouch` after its use, so that it cannot also apply to a later loss of data.
@@ -19,13 +20,13 @@ pub enum MetadataWrite {
     Returning(Option<Position>),
     /// The member has lost all of its history, and is joining another set.
     ForgetHistory,
-    /// The member has no more lost log entries to fetch again.
+    /// Records that the member has fetched all log entries that it had lost.
     Relearned,
     /// Writes the identity file, because the following actions depend on its new contents.
     Identity,
-    /// Writes the small files again, because they may have been deleted with other files.
+    /// Rewrites the metadata files, because they may have been deleted together with other files.
     Renew,
-    /// Writes these contents to the repairs file.
+    /// Persists the repairs that operators have requested: the commands to skip, and any repair that is still pending.
     Repairs(Repairs),
 }
 
@@ -42,7 +43,8 @@ impl MetadataWrite {
             MetadataWrite::Identity => files.write_identity(),
             MetadataWrite::Repairs(repairs) => directory.write_repairs(&repairs),
             MetadataWrite::Renew => {
-                // A failure is ignored: nothing depends on these files, and the replica must run until it has saved its state.
+                // Ignore a failure. No pending action depends on these files, and the replica must keep running until it has saved its
+                // state.
                 if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {
                     tracing::debug!(%error, "the small files cannot be written again");
                 }
@@ -95,7 +97,8 @@ impl DirectoryMetadata {
         self.unwritten -= count;
     }
 
-    /// Holds back the actions that have to wait for metadata. Once all writes are durable, puts the held actions first.
+    /// Removes from `actions` those that must wait for pending metadata writes. Once all writes are durable, reinserts them at the front of
+    /// `actions`.
     pub(crate) fn hold(&mut self, actions: &mut Vec<Action>) {
         if self.unwritten > 0 {
             for action in actions.extract_if(.., |action| action.waits_for_metadata()) {

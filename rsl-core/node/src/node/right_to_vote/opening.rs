@@ -21,7 +21,7 @@ use crate::wire::ListHash;
 /// their directories in one place.
 const MAX_NEIGHBOURS: usize = 64;
 
-/// Corrects the small files that are outdated because another program or an operator has changed the directory.
+/// Updates the metadata files if they are outdated because another program or an operator has changed the directory.
 pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     if !start.has_identity {
@@ -31,8 +31,8 @@ pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), 
     Ok(())
 }
 
-/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id, and later takes the set's
-/// identity from a majority of the members [V7-45].
+/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id, and the replica later adopts
+/// the set's identity from a majority of the members [V7-45].
 ///
 /// # Errors
 /// When the directory belongs to a member that is not in the given list, or cannot be examined.
@@ -141,8 +141,8 @@ pub(crate) fn open_identity(
     Ok(record)
 }
 
-/// Whether a script has deleted the logs and checkpoints, and perhaps put a checkpoint of another member there. Also returns the header
-/// of the newest checkpoint [V7-55].
+/// Returns whether an external script has deleted this member's logs and checkpoints, possibly replacing them with another member's
+/// checkpoint. Also returns the header of the newest checkpoint [V7-55].
 fn examine_history(
     directory: &Directory,
     known: Option<&DirectoryRecord>,
@@ -159,8 +159,8 @@ fn examine_history(
         )
     };
     let owner = known.map_or(own, |known| known.identity.member);
-    // Another member's checkpoint indicates a script only if a replica has run in this directory. A freshly restored backup holds such a
-    // checkpoint too.
+    // A checkpoint written by another member suggests that a script has copied it here. This holds only if a replica has already run in
+    // this directory, because a freshly restored backup contains such a checkpoint too.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
@@ -187,8 +187,9 @@ pub(crate) enum GivenList {
     Other,
 }
 
-/// Until the first checkpoint, the caller names the members. A list that drops a member could form a second majority, so the list may only
-/// grow, and the longer list is recorded before it is used [V7-54].
+/// Compares the list of members that the caller passes at startup with the list stored in the directory. The caller's list is used until
+/// the first checkpoint. It may only grow, because dropping a member could allow a second majority. A longer list is stored before it is
+/// used [V7-54].
 pub(crate) fn check_list(
     start: &Start<'_>,
     directory: &Directory,
@@ -251,8 +252,8 @@ fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
     }
 }
 
-/// Detects a changed member id. If the directory `own` has no history, returns a sibling directory that has one. The sibling's owner must
-/// not be in the member list, and its recorded port, if any, must be this replica's port.
+/// Detects that this replica's member id has been changed. If the directory `own` has no history, returns a sibling directory that has one.
+/// A sibling qualifies only if its owner is not in the member list, and if the port that it has recorded, if any, is this replica's port.
 pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let disk = &**start.disk;
     let has_history = |path: &Path| {

@@ -20,23 +20,24 @@ use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Statement, StatusResponse, VotingStatus,
 };
 
-/// How long a received refusal counts. A member repeats its refusal each second while the reason lasts.
+/// How long a received refusal stays in effect. The refusing member repeats it every second for as long as the cause persists.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     /// The connections on which a refusal was sent in this second.
     told: BTreeSet<ConnectionId>,
-    /// The members whose answers were dropped. The engine asks such a member again once it passes the check.
+    /// The members whose replies were dropped because they had not passed the sender check. Once such a member passes the check, the engine
+    /// queries it again.
     unheard: BTreeSet<MemberId>,
-    /// When a member has last said that it knows this member id at another address.
+    /// The last time that a peer reported a different address for this replica's member id.
     elsewhere_at: Option<Instant>,
-    /// When each member has last said that it has another history than this replica.
+    /// For each member, the last time it reported that its history differs from this replica's.
     other_history_at: BTreeMap<MemberId, Instant>,
 }
 
 impl Refusals {
-    /// Allows one more refusal on each connection.
+    /// Resets the rate limit for refusals, so that one more can be sent on each connection.
     pub(crate) fn forget_told(&mut self) {
         self.told.clear();
     }
@@ -146,8 +147,8 @@ impl Member {
             }
             return;
         }
-        // An unknown sender that claims a later configuration must show this set's identity. Until it has an identity, only its status
-        // queries are answered.
+        // An unknown sender that claims to be in a later configuration must present this set's identity. As long as the sender has no set
+        // identity, only its status queries are answered.
         if !is_of_set
             && machine.settled().is_some()
             && caller.is_some_and(|caller| caller.settled.is_none())
@@ -188,7 +189,7 @@ impl Member {
         }
     }
 
-    /// Records an answer. Even a message that a later check refuses shows that the member's connection works.
+    /// Records that a member has replied. The reply shows that the connection works, even if a later check refuses the message.
     fn note_answer(
         &mut self,
         cx: &mut Context,
@@ -230,7 +231,8 @@ impl Member {
             *cx.state.set_identity.lock() = Some(set);
             return true;
         }
-        // These messages add nothing to the log. If a message comes from a later configuration, the engine only asks for an invitation.
+        // Accept the following messages without a set identity, because they add nothing to the log. A message from a later configuration
+        // only makes the engine ask to be invited into that configuration.
         let is_later = message.header().configuration > cx.core.reached().1 && message.kind() != Kind::Join;
         is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
     }
@@ -245,8 +247,8 @@ impl Member {
         checksums: Vec<(Decree, u64)>,
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
-        // Check that the statement comes from the process in `caller`. If a connection starts with a refusal, `caller` is only the member's
-        // last known process, and another set may have taken over the address since.
+        // Check that the `Statement` was written by the process that `caller` describes. If the first message on a connection is a refusal,
+        // `caller` is only the member's last known process. A replica of another set may have taken over the address since then.
         let is_author =
             |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
         let Some(caller) = arrival.caller.filter(is_author).filter(|_| has_sample && arrival.is_of_set)
@@ -256,8 +258,9 @@ impl Member {
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Add 1 to each checksum, because a leading 0 marks a sample as history hashes that can be resumed. The offset does not affect
-            // comparisons, which use only the differences between checksums.
+            // Add 1 to each checksum, so that the sample does not start with 0. A leading 0 would mean that the values are history hashes
+            // from which a replica may continue hashing. The offset does not affect comparisons, which use only the differences between
+            // checksums.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -293,8 +296,8 @@ impl Member {
             return Ok(());
         }
         let identity = &mut self.identity;
-        // Use `held` only after the sender has identified itself on this connection. Until then, `arrival.caller` may describe a process
-        // that has exited.
+        // Trust the sender's log position `held` only after the sender has identified itself on this connection. Until then,
+        // `arrival.caller` may describe a process that has exited.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
@@ -352,7 +355,8 @@ impl Member {
         }
     }
 
-    /// Tells the sender the result of the check, if its release supports `Reminder` messages.
+    /// Sends a `Reminder`, which tells the sender whether this replica accepts its messages. Does nothing if the sender's release does not
+    /// support `Reminder`.
     fn remind(
         &self,
         cx: &Context,
@@ -465,7 +469,7 @@ impl Member {
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(states_other));
         if !is_apart && identity.generations.is_outdated_by(reminder, cx.core.reach()) {
-            // No alert is needed if the replica already knows that its log may be incomplete, because it already reports that.
+            // Skip the alert if the replica already knows that its log may be incomplete. The operator is already being told about that.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }
@@ -486,7 +490,8 @@ impl Member {
     ) {
         let (Arrival { from, member, .. }, identity) = (*arrival, &self.identity);
         if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
-            // The peer has not answered the greeting, so it is unchecked. Drop the message, and ask for its status.
+            // The peer has not answered the first message on this connection, so its identity is unverified. Drop this message, and query
+            // the peer's status.
             let is_first = cx.members.contains(member) && self.refusals.unheard.insert(member);
             return actions.extend(is_first.then(|| probe(&cx.core, member)));
         } else if from.direction == Direction::Outbound && self.refusals.unheard.remove(&member) {

@@ -14,7 +14,7 @@ use crate::node::peers::{Links, probe};
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Named, Summary};
 
-/// A summary is repeated after this time although nothing has changed, because it may have been lost.
+/// A `Summary` message is resent after this time even if nothing has changed, because the previous one may have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of checksums in a received summary. This release never sends more.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
@@ -24,7 +24,7 @@ const MAX_CLIENT_ADDRESS: usize = 4096;
 /// The last `Summary` message that was sent to one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
-    /// The process that the summary was sent to.
+    /// Identifies the peer process that the summary was sent to.
     incarnation: u64,
     /// The last committed decree and the last durable decree that the summary reported.
     decrees: (Decree, Decree),
@@ -46,7 +46,8 @@ pub(crate) struct Summaries {
     /// Set if this replica's history differs from that of a primary or secondary in a later configuration. Holds the range of decrees that
     /// contains the difference.
     pub(crate) refuted: Option<Decrees>,
-    /// The most serious difference in each subject, including the answers and the state of a `Replicated`.
+    /// The most serious difference between the members for each `Subject` that they compare. For a `Replicated` service, the subjects
+    /// include its answers and its state.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -65,7 +66,7 @@ impl Summaries {
         self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
     }
 
-    /// Whether [`difference`](Self::difference) has a finding about the committed requests.
+    /// Whether the divergence that [`difference`](Self::difference) describes is in the committed requests.
     pub(crate) fn has_other_history(&self) -> bool {
         self.findings.iter().any(|finding| finding.subject == Subject::Requests && finding.is_unready())
     }
@@ -97,8 +98,8 @@ impl Summaries {
         }
     }
 
-    /// Sends a first `Summary` to each new peer process. On a periodic turn, also sends a summary to each peer whose last summary is out of
-    /// date, and probes connected members that have not answered lately.
+    /// Sends a first `Summary` to each new peer process. When the event loop runs its periodic checks, also sends a summary to each peer
+    /// whose last summary is out of date, and probes connected members that have not answered lately.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context,
@@ -146,7 +147,8 @@ impl Summaries {
         }
     }
 
-    /// Adds differences in the histories to the service's `findings`, reports all, and stops this replica if it differs from a majority.
+    /// Adds any differences between the members' histories to `findings`, and reports all findings to the operator. Stops this replica if
+    /// it differs from a majority.
     pub(crate) fn judge(
         &mut self,
         cx: &mut Context,
@@ -165,8 +167,8 @@ impl Summaries {
             _ => None,
         };
         if let Some((subject, decrees)) = identity.differs() {
-            // A replica that has stopped after diverging keeps only the findings about answers, because they identify
-            // the first command that differs.
+            // If the replica has stopped because it diverged, keep only the differences in the answers to commands. Those identify the
+            // first command whose result differs.
             findings.retain(|finding| {
                 finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
             });

@@ -25,16 +25,16 @@ pub(super) enum Confirmation {
     Given,
 }
 
-/// Whether this member's build has a higher version than the set.
+/// Whether this member runs a higher application version than the one that the set has agreed on.
 fn is_newer(cx: &Context, applied: &Applied) -> bool {
     Some(applied.rules.version) < cx.state.service.traits.get().map(|traits| traits.version)
 }
 
 impl Service {
-    /// Returns a decree if this member needs a digest to be taken after that decree, even in an idle set.
+    /// Returns a decree if this member needs a digest to be computed after that decree, even if the set is idle.
     ///
-    /// A checkpoint needs a later digest, so that the member can verify it after a restart. A member that skipped a digest also needs a new
-    /// digest, and requests it after the minimum pause.
+    /// The member needs a digest after each checkpoint, so that it can verify the checkpoint after a restart. A member that has skipped a
+    /// digest also needs a new one, and requests it after the minimum interval between digests.
     pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.reproduced()?;
         // A rolling upgrade waits until a digest confirms this member's state. Request a new digest if commands have been applied since the
@@ -50,8 +50,8 @@ impl Service {
         saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
     }
 
-    /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether the set
-    /// can agree on a digest at all.
+    /// Checks whether the state that this member has loaded and replayed matches a digest that the set has agreed on. Also checks whether
+    /// the set is able to agree on a digest at all.
     pub(super) fn watch_confirmation(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
         let (reproduced, changed_at, last_delegated) = {
@@ -78,14 +78,15 @@ impl Service {
         let is_like_own = |report| {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         };
-        // While a member delegates its digests, its own state goes unchecked. Such a member must still be compared with the voters that run
-        // the same build, even if other members compute their digests differently [V7-65].
+        // While a member leaves the computation of digests to the secondaries, its own state goes unchecked. Such a member must still be
+        // compared with the voters that run the same build, even if other members compute their digests differently [V7-65].
         let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)
                 || self.report_of(*member).is_some_and(|report| !is_like_own(report) && !awaits_check)
         };
-        // The set also cannot agree on a digest while it has no majority because its new members still need a first checkpoint.
+        // New members cannot help to form a majority until they have a first checkpoint. If the set is stalled for that reason, it cannot
+        // agree on a digest either.
         let is_first_needed = cx.files.current_checkpoint().is_none()
             && cx.state.configuration.lock().number > 1
             && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
@@ -104,8 +105,8 @@ impl Service {
         })
     }
 
-    /// Records whether saving has failed at every member from which the primary could copy a checkpoint, so that a
-    /// waiting caller can give up.
+    /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save one, stores the error, so that
+    /// a caller that waits for a checkpoint can give up.
     pub(super) fn note_failed_saves(&self, cx: &Context) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let reports = reports.filter(|(_, report)| offers_checkpoints(report));

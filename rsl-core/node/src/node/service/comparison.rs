@@ -1,7 +1,7 @@
 //! Finds the members whose answers or state differ from this replica's [V7-49].
 //!
-//! This file compares only members with the same version of the application. It only reports different states. The digests in the log
-//! decide which state is wrong [V7-58].
+//! Only members with the same version of the application are compared. This module reports that states differ, but takes no action. The
+//! digests in the log decide which state is wrong [V7-58].
 
 use std::collections::BTreeMap;
 
@@ -123,7 +123,8 @@ impl Comparison {
 }
 
 impl Service {
-    /// The most serious difference in the answers, and the most serious one in the states.
+    /// Compares this replica with the other members. Returns the most serious difference between their answers to commands, and the most
+    /// serious difference between their states.
     pub(crate) fn compare(&mut self, cx: &Context, now: Instant) -> Vec<Finding> {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
@@ -143,7 +144,7 @@ impl Service {
             stops: cx.settings.stop_if_answers_differ,
             ..Finding::of(Subject::Answers, difference)
         });
-        // A member that was away may have applied a command that the others have skipped since [V7-52].
+        // A member that was offline may have applied a command that an operator later told the other members to skip [V7-52].
         let unskipped =
             skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
         let unskipped =

@@ -1,4 +1,4 @@
-//! Lets the primary leave a slow digest to the secondaries, so that no writer waits for it [V7-65].
+//! Lets the primary delegate the computation of a slow digest to the secondaries, so that client writes do not wait for the digest [V7-65].
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,8 @@ pub(super) struct Delegation {
     ordered_after: Option<Decree>,
     /// Set if this member delegated the digest at this decree, and must now compute a later digest itself.
     owed: Option<Decree>,
-    /// The value of the last `Event::ExcusesLag` for the engine.
+    /// Whether the secondaries are expected to lag because they are computing a digest, as last reported to the engine with
+    /// `Event::ExcusesLag`.
     excuses_lag: bool,
 }
 
@@ -88,7 +89,8 @@ impl Service {
             || agreement.verdict().is_some()
             || self.comparison.has_differences();
         let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
-        // A member with a state on disk never delegates. New members and backups copy its live state, so that state must be checked.
+        // A member with a state on disk never delegates its digest to the secondaries. New members and backups copy that member's live
+        // state, so the state must be checked.
         cx.state.stored.is_on()
             || is_upgrading
             || has_choice
@@ -97,8 +99,8 @@ impl Service {
             || self.delegation.ordered_after.is_some()
     }
 
-    /// Decides whether this primary delegates the next digest to the secondaries, and whether it must follow the last delegated digest with
-    /// a digest of its own.
+    /// Decides whether this primary delegates the next digest to the secondaries. Also decides whether the primary must compute a digest
+    /// itself after the last delegated one.
     pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
@@ -124,8 +126,8 @@ impl Service {
         }
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // A delegated digest times out, because a secondary may hang. The timeout is shorter if another secondary has finished its digest
-        // and is waiting to publish a checkpoint.
+        // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter if another secondary has
+        // finished its digest and is waiting to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));

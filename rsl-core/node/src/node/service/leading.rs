@@ -1,5 +1,5 @@
-//! The requests that the library itself submits at the primary: to take and record digests, to raise the version of the set, and to reset
-//! its time [V7-49] [V7-51] [V7-53].
+//! The internal requests that the library submits at the primary. They make the members compute a digest, write a digest to the log, raise
+//! the set's application version, or reset the time of the set [V7-49] [V7-51] [V7-53].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +18,8 @@ const CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between digests while a restarted member waits for a digest, in multiples of the last digest's duration. It exceeds the
 /// members' own minimum pause, so that no member skips the next digest.
 const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
-/// The pause before a version or a record is submitted again. The request may have been lost.
+/// The delay before the primary resubmits one of the library's own requests, such as a version change or an agreed digest. The first
+/// request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -30,19 +31,20 @@ pub(super) struct Leading {
     to_reproduce: Option<Decree>,
     /// The next `Digest` or `Readable` record to submit to the log.
     unrecorded: Option<Kind>,
-    /// The last submitted record, and the earliest time to retry it.
+    /// The library's own request that was last submitted to the log, and the earliest time at which it may be resubmitted.
     submitted: (Option<Kind>, Instant),
     /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
-    /// `Some` while a digest request is pending. Holds the decree of the previous request. No routine digest is scheduled meanwhile,
-    /// because the pause depends on how long the pending digest takes.
+    /// `Some` while a digest request is pending. Holds the decree of the previous request. No periodic digest is scheduled meanwhile,
+    /// because the interval between digests depends on how long the pending one takes.
     checks_after: Option<Decree>,
     /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
     check_at: Instant,
     /// Some member needs a digest to be taken after this decree.
     awaited_after: Option<Decree>,
-    /// The highest value of `awaited_after` for which the primary has already requested a digest.
+    /// The primary has already requested a digest for the members that need one after this decree. This is the highest `awaited_after`
+    /// handled so far.
     demanded_after: Option<Decree>,
 }
 
@@ -57,7 +59,8 @@ fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
 }
 
 impl Service {
-    /// Publishes whether all members know idempotency keys and named positions. A member that is down counts with its last known release [V7-62].
+    /// Tells the other threads whether all members support idempotency keys and the `NAMED_POSITIONS` feature. For a member that is down,
+    /// its last known features are used [V7-62].
     pub(super) fn watch_releases(&self, cx: &Context, peers: Peers<'_>) {
         let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
         let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
@@ -77,10 +80,11 @@ impl Service {
         let of_others = others(cx).filter_map(version_of).min();
         *shared.lowest_version.lock() = of_others;
         let lowest = of_others.unwrap_or(u32::MAX).min(traits.version);
-        // A silent member may have any version.
+        // A member that has sent no report could be running any version.
         let are_all_known =
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
-        // The library's own requests carry no command, and would stop a member that runs one of the oldest releases.
+        // Submit the library's own requests only if no connected member runs one of the oldest releases. Such a member would stop, because
+        // these requests contain no application command.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let applied = shared.applied.lock();
         let unrecorded = (are_all_able && cx.state.request_queue.is_open())
@@ -117,7 +121,8 @@ impl Service {
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
     }
 
-    /// Submits the library's requests that are due. Runs in every turn, so that a new primary raises the version at once.
+    /// Submits the library's own requests that are due. Runs in every iteration of the event loop, so that a new primary raises the set's
+    /// version immediately.
     pub(super) fn submit_own_requests(&mut self, cx: &Context, now: Instant) {
         if let Some(version) = self.leading.higher_version
             && now >= self.leading.version_at

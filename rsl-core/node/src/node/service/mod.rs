@@ -52,14 +52,14 @@ use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
 use crate::wire::{Named, ServiceReport, StateReport};
 
-/// The refusal of an order that needs a `Replicated`.
+/// The error message for an operator command that only a `Replicated` service supports.
 pub(super) const NO_SERVICE: &str = "its service does not run on `Replicated`";
 
 /// How long a received report stays valid.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 /// A member asks for a report when the last one is older than this.
 const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
-/// A wall clock that has jumped by more than this against the monotonic clock causes a new report.
+/// A new report is sent if the wall clock jumps by more than this, relative to the monotonic clock.
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
 /// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
 const ANSWER_SAMPLE_SIZE: usize = 32;
@@ -71,28 +71,29 @@ const MAX_REASON_CHARS: usize = 400;
 /// What an operator asks of the service at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// All members take a digest of their state. Only the primary accepts this order.
+    /// Makes all members compute a digest of their state. Only the primary accepts this command.
     Check,
     /// Reset the time of the set to the time shown by a majority of the clocks. Only the primary accepts this order.
     ResetTime,
     /// This replica gives up its state, and copies that of another member.
     TakeState(MemberId),
-    /// This replica's state is the right one. The order lasts a few seconds, and has to be repeated until the others have that state.
+    /// Declares this replica's state to be the correct one. The command expires after a few seconds, so it must be repeated until the other
+    /// members have copied the state.
     ChooseState,
 }
 
-/// The service at one replica, for the metrics.
+/// The status of the service at one replica, as shown in the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ServiceStatus {
-    /// The version of the application here.
+    /// The version of the application that this replica runs.
     pub own_version: u32,
-    /// The version of the set in this replica's applied state.
+    /// The application version that the set has agreed on, according to the log entries that this replica has applied.
     pub set_version: u32,
     /// Some members are known to have given different answers.
     pub answers_differ: bool,
     /// Some members are known to have different states.
     pub states_differ: bool,
-    /// By how many seconds the clock here is ahead of the majority. `None` while too few clocks are known.
+    /// How many seconds this replica's clock is ahead of the majority's clock. `None` while too few members' clocks are known.
     pub skew: Option<f64>,
     /// How far the time of the set is ahead of the majority's clock.
     pub time_ahead: Option<Duration>,
@@ -116,11 +117,12 @@ struct Sent {
     /// True if this member had received clock readings from a majority when it sent the report.
     has_majority: bool,
     has_failed_proof: bool,
-    /// The decree of the newest digest, and the result of `wanted_digest`. A change is reported at once, because a checkpoint may be
-    /// waiting for it.
+    /// The decree of the newest digest, and the result of `wanted_digest`. If either changes, a new report is sent immediately, because a
+    /// checkpoint may be waiting for that information.
     digests: (Option<Decree>, Option<Decree>),
-    /// Whether the state was sound and, if an operator has chosen this state, the last decree at which it matched a digest. A change is
-    /// reported at once, because the operator is waiting for it.
+    /// The first value says whether this replica's state was considered correct. The second is set if an operator has chosen this state,
+    /// and holds the last decree at which the state matched a digest. If either changes, a new report is sent immediately, because the
+    /// operator is waiting.
     verdict: (bool, Option<Decree>),
 }
 
@@ -141,7 +143,7 @@ pub(super) struct Service {
     confirmation: Confirmation,
     /// The member still waits for an agreed digest to confirm its state.
     is_unconfirmed: bool,
-    /// When the set was last seen serving. Initially the time of the first check.
+    /// The last time at which the set was seen to be serving requests. The initial value is the time of the first check.
     served_at: Option<Instant>,
     rest: Rest,
     delegation: Delegation,
@@ -188,13 +190,14 @@ impl Service {
         self.report_of(member)?.state.as_ref()
     }
 
-    /// Makes the next turn evaluate the reports again.
+    /// Makes the next iteration of the event loop evaluate the members' reports again.
     pub(super) const fn note_news(&mut self) {
         self.has_news = true;
     }
 
-    /// Handles a member's report. A report from another address than the member's is answered, but not stored. Members behind source NAT
-    /// rely on these answers: a member knows who answers on a connection that it has opened itself.
+    /// Handles a member's `ServiceReport`. If the report does not come from the member's listed address, it is answered but not stored.
+    /// Members behind source NAT exchange their reports through these answers. An answer can be trusted, because its recipient opened the
+    /// connection and knows who is at the other end.
     pub(super) fn take_report(
         &mut self,
         cx: &Context,
@@ -203,7 +206,8 @@ impl Service {
         report: ServiceReport,
     ) {
         let mut report = report.with_digests_moved();
-        // Release 1.1.0 compares digests only within one version of the service, and offers every checkpoint that it saves.
+        // Reports from release 1.1.0 have no `StateReport`, so fill in values that match its behaviour. That release compares digests only
+        // within one version of the service, and offers every checkpoint that it saves.
         let version = report.version;
         let state = report.state.get_or_insert_with(|| StateReport {
             set_version: version,
@@ -236,8 +240,8 @@ impl Service {
             if known.is_none() {
                 self.leading.note_new_process();
             }
-            // Use the sender's `readable_through`: while catching up, this member may reach an old command long before the log record that
-            // exempts it from the check for unknown fields.
+            // Adopt the sender's `readable_through`, the decree up to which commands need no check for unknown fields. The log holds this
+            // value too, but a member that is catching up may reach an old command long before the entry with the value.
             cx.state.service.note_readable(readable_through);
             self.heard.insert(member, Heard { at: now, report });
         }
@@ -293,8 +297,8 @@ impl Service {
         self.present = self.connected.iter().copied().filter(is_current).collect();
     }
 
-    /// Answers the members that have asked for a report, and sends a first report to each new peer process. On a periodic turn, also sends
-    /// a report to each peer whose last report is out of date.
+    /// Replies to the members that have asked for a `ServiceReport`, and sends a first report to each new peer process. If `is_periodic` is
+    /// set, also sends a report to each peer whose copy is out of date.
     fn send_reports(
         &mut self,
         cx: &Context,
@@ -359,7 +363,7 @@ impl Service {
         }
     }
 
-    /// The report of this replica, for another member or for a tool.
+    /// Builds this replica's `ServiceReport`, for another member or for a tool.
     fn report(
         &self,
         cx: &Context,
@@ -419,7 +423,7 @@ impl Service {
         }
     }
 
-    /// Carries out or begins an operator's order.
+    /// Executes an operator's command, or starts it if it cannot finish at once.
     pub(crate) fn take_order(
         &mut self,
         cx: &mut Context,

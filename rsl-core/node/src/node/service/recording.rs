@@ -1,5 +1,5 @@
-//! Decides what the primary records in the log about earlier decrees: a digest, or that their commands need no check
-//! for unknown fields [V7-58] [V7-53].
+//! Decides which record about earlier decrees the primary writes to the log. A record either holds a digest, or states that the commands of
+//! those decrees no longer have to be checked for unknown fields [V7-58] [V7-53].
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::shared::{Applied, Basis, DigestKind, DigestRecord};
 use crate::types::Decree;
 use crate::wire::{ServiceReport, StateReport};
 
-/// A running voter with a sound state and a digest.
+/// A running voting member that computes digests, and whose state is not known to be wrong.
 #[derive(Clone, Copy, Debug)]
 struct Voter<'a> {
     kind: DigestKind,
@@ -46,12 +46,13 @@ impl<'a> Voter<'a> {
     }
 }
 
-/// What is known about the voters, for choosing the digest to record.
+/// The information about the voting members that is used to choose which digest to write to the log.
 #[derive(Debug)]
 struct Voters<'a> {
     sound: Vec<Voter<'a>>,
     majority: usize,
-    /// `Some` while a connected voter has not reported yet. Holds the set's version, because that voter's build may be that old.
+    /// The application version to assume for connected voters that have not reported theirs yet. This is the set's version, because their
+    /// builds may be that old. `None` if all connected voters have reported.
     unknown: Option<u32>,
 }
 
@@ -64,7 +65,7 @@ impl Voters<'_> {
         decrees.into_iter().rev().find_map(|decree| match chosen[..] {
             [] => self.agreed(decree).or_else(|| self.objection(decree)),
             [only] => only.record(decree, Basis::Operator),
-            // Operators have marked the states of several members as correct. Record nothing until only one choice remains.
+            // Operators have marked the states of several members as correct. Write no digest to the log until only one choice remains.
             _ => None,
         })
     }
@@ -88,8 +89,9 @@ impl Voters<'_> {
         })
     }
 
-    /// Looks for a voter that disagrees with a digest computed only by newer builds. Returns the digest of the oldest such voter. Returns
-    /// `None` until all digests have arrived, because a missing digest might still complete a majority.
+    /// Looks for a voter whose digest differs from a digest that only newer builds have computed. If there are such voters, returns the
+    /// digest of the one with the oldest build. Returns `None` until all digests have arrived, because a missing digest might still
+    /// complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
@@ -104,15 +106,16 @@ impl Voters<'_> {
 }
 
 impl Service {
-    /// The record (a digest, or `Readable`) that the primary should add to the log next, if any.
+    /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if any.
     pub(super) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
         let ids = || cx.members.voters().map(|node| node.id);
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A new build may remove a field that old commands in the log still contain. So once a majority has restarted after a command,
-            // the command is no longer checked for unknown fields. Until then, an unknown field means that the member's build is outdated.
+            // A new build may remove a field that old commands in the log still contain, and must still be able to replay them. So a
+            // command is no longer checked for unknown fields once a majority has restarted since it was logged. Until then, an unknown
+            // field means that the member's build is outdated.
             let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
             let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
             starts.sort_unstable();

@@ -1,9 +1,9 @@
 //! Carries out an operator's repair: take the state of another member [V7-50], or skip a command [V7-52].
 //!
 //! Both repairs begin alike: the replica restarts without its application's state, follows the log, and copies a state if a member has one.
-//! If the same command crashes every member, none has a state. Each member then reports that it waits to skip the command, which shows that
-//! it has not applied it. When all have reported that, they elect a primary without a state, which proposes the skip as a log entry. Only
-//! that entry, once it is committed, lets a member skip the command.
+//! If the same command crashes every member, none has a state. Each member then reports that it is waiting to skip the command. That report
+//! shows that the member has not applied the command. When all have reported that, they elect a primary without a state, which proposes the
+//! skip as a log entry. Only that entry, once it is committed, lets a member skip the command.
 
 use std::mem;
 
@@ -21,7 +21,7 @@ use crate::wire::Vote;
 
 #[derive(Debug)]
 pub(super) struct Repairing {
-    /// The contents of the repairs file.
+    /// The operator's repair orders, as last written to `repairs.dat`.
     written: Repairs,
     /// The decree of the checkpoint from which the replica has started.
     checkpoint: Decree,
@@ -32,9 +32,10 @@ pub(super) struct Repairing {
     has_proposed: bool,
     /// True while execution holds back newly fetched entries, because a later entry may order one of their commands to be skipped.
     reads_ahead: bool,
-    /// The primary requests a checkpoint after each skipped command. This is the decree of the last skipped command that it has handled.
+    /// The decree of the last skipped command for which this primary has requested a checkpoint. It requests one after each skipped
+    /// command.
     asked_after: Decree,
-    /// An operator has given a new order, so the replica has to restart.
+    /// True if an operator has ordered or cancelled a repair, so that the replica has to restart.
     has_order: bool,
 }
 
@@ -62,7 +63,8 @@ impl Service {
         self.repairing.counts
     }
 
-    /// Makes the repairs file be written again, because the directory's small files may have been deleted.
+    /// Forces a rewrite of `repairs.dat`, which stores the repairs that an operator has ordered. The file may have been deleted with the
+    /// directory's other small files.
     pub(crate) fn forget_written_repairs(&mut self) {
         self.repairing.written = Repairs::default();
     }
@@ -73,8 +75,8 @@ impl Service {
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
-        // Also check the members in the executed state. `cx.members` is empty if the replica has restarted after diverging, because it then
-        // enters no configuration.
+        // Also check the members in the executed state. A replica that restarts after diverging enters no configuration, so `cx.members` is
+        // then empty.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
@@ -98,8 +100,8 @@ impl Service {
         self.repairing.has_order = true;
     }
 
-    /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this member's own state. The
-    /// repair's source may never come back.
+    /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this member's own state. The member
+    /// whose state was to be copied may never come back.
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
@@ -119,8 +121,8 @@ impl Service {
         let own = cx.settings.engine.member;
         let waits =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        // Proceed without the members in `without` only if a majority is waiting to skip the command. Otherwise a majority may already have
-        // applied the command.
+        // The operator has listed in `without` the members that need not agree. Ignore them only if a majority is waiting to skip the
+        // command, because otherwise a majority may already have applied it.
         let is_majority = cx.members.has_majority(|member| member == own || waits(member));
         let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
         let members = cx.members.nodes.iter().map(|node| node.id);
@@ -130,7 +132,7 @@ impl Service {
         ))
     }
 
-    /// If the application has no state, returns a message that tells the operator what the repair is waiting for.
+    /// If the application has no state, returns a message that tells the operator what the ordered repair is waiting for.
     pub(crate) fn awaited_repair(&self, cx: &Context) -> Option<String> {
         if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
             return Some(
@@ -161,18 +163,18 @@ impl Service {
         }
     }
 
-    /// Reads the skip orders and other records about earlier decrees from a committed vote. Runs before the application gets any decree
-    /// from the same loop iteration.
+    /// Reads the `Skip`, `Digest` and `Readable` requests in a committed log entry, because they concern earlier decrees. Runs before the
+    /// same iteration of the event loop passes any entry to the application.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
-            // Persist the skip in the repairs file before the log shows it as committed. Otherwise a replay could execute the skipped
-            // command.
+            // Write the skipped command's position to `repairs.dat` before the log on disk shows the `Skip` request as committed. Otherwise
+            // a replay could execute that command.
             self.store_repairs(cx);
             (self.has_news, cx.wants_links) = (true, true);
         }
     }
 
-    /// Makes execution lag while votes are fetched, because a fetched command may soon be followed by an order to skip it.
+    /// Delays execution while log entries are being fetched, because a later entry may order one of the fetched commands to be skipped.
     pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
         if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
@@ -181,8 +183,8 @@ impl Service {
         }
     }
 
-    /// Filters the work for the application while this replica is primary without a state, only to propose skipping a command. Returns
-    /// whether `apply` must be dropped.
+    /// A replica without a state can become primary solely to propose skipping a command. During that time, this function filters the work
+    /// for the application. Returns whether `apply` must be dropped.
     pub(crate) fn leads_without_state(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
         match apply {
             Apply::Status { is_primary: true }
@@ -190,7 +192,8 @@ impl Service {
             {
                 (self.repairing.leads, self.repairing.has_proposed) = (true, false);
                 (self.has_news, cx.wants_links) = (true, true);
-                // The application is not notified of this promotion, so only the hold on execution is lifted.
+                // The application is not told that this replica has become primary. Replace the notification with an order to resume
+                // execution.
                 *apply = Apply::Hold(false);
                 false
             }
@@ -222,7 +225,8 @@ impl Service {
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
     }
 
-    /// If the operator has chosen another member while this replica waits for a state, makes that member the source of the copy.
+    /// If the operator chooses a different member's state as correct while this replica is waiting to copy a state, copies from that member
+    /// instead.
     fn follow_choice(&self, cx: &Context) {
         if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
             && cx.state.progress.lacks_state()
@@ -235,7 +239,8 @@ impl Service {
         }
     }
 
-    /// Advances the pending repair. Returns the reason if the replica has to restart.
+    /// Advances the repair that an operator has ordered: copying another member's state, or skipping a command. Returns the reason if the
+    /// replica has to restart.
     pub(super) fn watch_repairs(
         &mut self,
         cx: &mut Context,
@@ -253,17 +258,18 @@ impl Service {
         self.follow_choice(cx);
         let (state, repairing) = (&cx.state, &mut self.repairing);
         let lacks_state = state.progress.lacks_state();
-        // Keep voting during a repair, even without a state. The set may need this vote to commit a `Skip` request, and the source of a
-        // copy may need it to learn what is committed.
+        // Keep voting during a repair, even without a state. The set may need this member to commit a `Skip` request. The member whose
+        // state is being copied may also need this member to find out which entries are committed.
         let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             cx.events.insert(0, Event::CountsWithoutState);
         }
-        // Restart if this replica became primary without a state and has since received a state. The application was never told that it is
-        // primary.
+        // Restart if this replica became primary without a state and has since received a state. The application was never told that the
+        // replica is primary.
         restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
-        // Asks for a checkpoint after the skip, so that a member that joins from that checkpoint never executes the command.
+        // Ask for a checkpoint that covers the last skipped command, so that a member that joins from that checkpoint never executes the
+        // command.
         let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
         if skipped > repairing.asked_after.max(cx.files.current_checkpoint().unwrap_or_default())
             && state.request_queue.is_open()

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// The pause after a digest, in multiples of its duration, so that digests take a hundredth of the time.
+/// The pause between routine digests, as a multiple of the last digest's duration. Digests thus take about 1% of the time.
 pub(super) const ROUTINE_PAUSE: u32 = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Rest {
-    /// The sequence number of the last digest, how long the digest took, and when the event loop noticed that it had finished.
+    /// `number` is the sequence number of the last digest, `took` is how long it took to compute, and `since` is when the event loop saw it
+    /// finish.
     number: u64,
     took: Duration,
     since: Instant,
@@ -18,7 +19,7 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    /// Records a digest and its duration, if `number` is higher than that of the last recorded digest.
+    /// Records how long the last digest took. If its sequence number `number` is new, also records `now` as the time at which it finished.
     pub(super) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
         if number > self.number {
             (self.number, self.since) = (number, now);

@@ -46,8 +46,9 @@ impl Service {
         cx.state.service.withholds_state.store(withholds_state, Ordering::Relaxed);
     }
 
-    /// Returns false if `member` is known to run a build that is newer than both this build and the set's version. If this build is older
-    /// than the set's version, the load is still attempted, and stops the replica.
+    /// Returns whether this replica may try to load the state of `member`. It may not if that member is known to run a build that is newer
+    /// than both this build and the set's version. If this build is older than the set's version, the load is still attempted, and its
+    /// failure stops the replica.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {
@@ -55,7 +56,7 @@ impl Service {
         })
     }
 
-    /// Returns true if every peer with a sound state runs a newer build, whose state this member cannot load.
+    /// Returns true if some peers have a usable state, but each of them runs a newer build whose state this member cannot load.
     pub(super) fn has_only_newer_sources(&self, cx: &Context) -> bool {
         let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
         let mut sources = self.present.iter().filter(is_sound).peekable();

@@ -11,7 +11,7 @@ use crate::types::Instant;
 
 /// A clock is reported if it differs from the majority's clock by more than this.
 const MAX_SKEW: Duration = Duration::from_secs(2);
-/// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
+/// Clock skew is reported only after it has lasted this long, because a single delayed message from a peer also looks like skew.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
 /// The state for detecting clock skew.
@@ -20,11 +20,11 @@ pub(super) struct Skew {
     latest: LatestClock,
     /// The time at which the local clock started to differ from the majority's clock.
     of_clock: Option<Instant>,
-    /// The time at which the time of the set started to be wrong.
+    /// When the time of the set was first found to be wrong.
     of_set: Option<Instant>,
 }
 
-/// Whether a condition has held at every check for long enough.
+/// Returns whether a condition has held at every check for at least `SKEW_ALERT_DELAY`. `holds` is the result of the current check.
 fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
     *since = holds.then(|| since.unwrap_or(now));
     since.is_some_and(|since| now.since(since) >= SKEW_ALERT_DELAY)
@@ -34,7 +34,7 @@ impl Service {
     pub(super) fn watch_clocks(&mut self, cx: &mut Context, peers: Peers<'_>, now: Instant) {
         let (own, heard) = (cx.settings.engine.member, &self.heard);
         let voters = || cx.members.voters().map(|node| node.id);
-        // An earlier release reports no clock, so it counts as having this replica's clock.
+        // A member with an earlier release does not report its clock, so assume that its clock equals this replica's.
         let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
         let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
         let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
@@ -44,7 +44,7 @@ impl Service {
         let of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, of_set, now);
         let found = MajorityClock::among(others, as_own, quorum);
-        // A secondary may reach only its primary, and then uses the majority's clock that the primary reports.
+        // A secondary may be unable to reach any member but the primary. It then relies on the primary's report of the majority's clock.
         let told =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
         let told =

@@ -13,17 +13,17 @@ use crate::node::right_to_vote::differences::{Difference, Finding};
 use crate::shared::{Basis, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// How long an operator's choice of this member's state lasts. The tool repeats its order, so the choice ends at most this
-/// long after the tool does.
+/// How long an operator's choice of this member's state as correct stays in force. The operator's tool renews the choice while it runs, so
+/// the choice expires at most this long after the tool exits.
 const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
-/// The shortest pause between two digests while an operator has chosen this member's state.
+/// The minimum pause between two digests while an operator's choice of this member's state as correct is in force.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Judging {
     asks_again_at: Instant,
-    /// Set while an operator has chosen this member's state as correct: when that choice expires, and the decree after
-    /// which a digest is needed.
+    /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at which that choice expires, and
+    /// the decree after which a digest is needed.
     choice: Option<(Instant, Decree)>,
     /// Whether the state contradicts a digest in the log, as last reported to the engine.
     is_refuted: bool,
@@ -90,7 +90,8 @@ impl Service {
             match verdict {
                 Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
                 Some(_) => RareBranch::Disputed.reached(),
-                // Saving has to be allowed again, because the engine stopped saving when the first save was refused.
+                // The digest mismatch is resolved. Tell the engine again whether it may save, because it stopped saving when a save was
+                // refused during the mismatch.
                 None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
             }
         }
@@ -111,10 +112,11 @@ impl Service {
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
-    /// Returns the member to copy the state from. An operator must currently have chosen that member's state, the state must have matched a
-    /// digest at `decree` or later, and this build must be able to load it.
+    /// Returns the member to copy the state from. An operator's choice of that member's state as correct must still be in force. The state
+    /// must also have matched a digest at `decree` or later, and this build must be able to load it.
     ///
-    /// An old choice in the log is not enough, because a new build may fail to match that digest for an unrelated reason.
+    /// A digest that an operator chose in the past is not enough, because a new build may fail to match that digest for an unrelated
+    /// reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {
@@ -124,7 +126,7 @@ impl Service {
         })
     }
 
-    /// The finding for the operator, if the state has contradicted a digest in the log.
+    /// The problem to report to the operator, if the state has failed to match a digest in the log.
     pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
         let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
         let applied = cx.state.service.applied.lock();

@@ -1,4 +1,4 @@
-//! Computes the list of members that results from an edit. The tool, the calls of each language, and forced changes all use
+//! Computes the member list that results from an edit. The `rsl` tool, the APIs of all languages, and forced membership changes all use
 //! this code [V7-56].
 
 use std::collections::BTreeSet;
@@ -8,20 +8,20 @@ use crate::wire::admin::{Edit, MAX_LISTED};
 
 const RESTATE: &str = "cancel that change, or state all wanted members";
 
-/// The lists of members in a configuration. The target of an unfinished change is encoded in the configuration cookie,
-/// and is removed from the cookies here.
+/// The member lists of a configuration. During a membership change, the library encodes the target list in the configuration cookie. The
+/// cookies in these lists have that encoded part removed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) number: u32,
     pub(crate) present: MemberSet,
-    /// The target of the unfinished change, or the present members if no such change is recorded.
+    /// The target members of the membership change in progress, or the current members if there is no such change.
     pub(crate) wanted: MemberSet,
     /// The current members, excluding any that the pending change has added.
     pub(crate) before: MemberSet,
     pub(crate) has_wish: bool,
 }
 
-/// Why an edit is refused.
+/// Why a requested membership change is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Misfit {
     /// The edit would change nothing. On a first attempt, the id was probably mistyped. On a retry, the earlier attempt has succeeded.
@@ -48,13 +48,14 @@ impl Lists {
         }
     }
 
-    /// The lists for a set with these members and no unfinished change.
+    /// Creates the member lists for a set that has `members` and no membership change in progress.
     fn plain(members: &MemberSet) -> Lists {
         let [present, wanted, before] = [members; 3].map(MemberSet::clone);
         Lists { number: 0, present, wanted, before, has_wish: false }
     }
 
-    /// Returns whether `node` has the same address in the current or the target member list. If so, the address needs no status query.
+    /// Returns whether the current or the target member list already contains `node` with the same address. If so, that address need not be
+    /// verified with a status query.
     pub(crate) fn knows(&self, node: &Node) -> bool {
         [&self.wanted, &self.present]
             .iter()
@@ -62,7 +63,7 @@ impl Lists {
             .any(|known| is_same_place(known, node))
     }
 
-    /// The wanted members after an edit.
+    /// Returns the target member list that results from `edit`, or the reason why the edit is refused.
     pub(crate) fn judge(&self, edit: &Edit) -> Result<MemberSet, Misfit> {
         let Lists { present, wanted, before, .. } = self;
         let mut members = wanted.clone();
@@ -91,7 +92,7 @@ impl Lists {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
                 }
-                // An unfinished change is already adding this member, which is still non-voting. The edit continues that change.
+                // A membership change in progress has already added this member as non-voting. The requested edit continues that change.
                 _ => {
                     let place = self.place(node.id)?;
                     members.nodes[place] = spelt(present, node);
@@ -118,7 +119,7 @@ impl Lists {
         Ok(members)
     }
 
-    /// The index of a member in the wanted list.
+    /// The index of a member in the target member list.
     fn place(&self, id: MemberId) -> Result<usize, Misfit> {
         self.wanted.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
             Misfit::Wrong(if self.present.contains(id) {
@@ -133,7 +134,8 @@ impl Lists {
         format!("there is no member {id}: the members are {}", names(&self.present.nodes))
     }
 
-    /// Refuses an edit that would drop a new voter from an unfinished change, if that voter is meant to replace other members.
+    /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter is meant to replace current
+    /// voters.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
         let is_dropped = |node: &&Node| !votes(&self.present, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
@@ -156,7 +158,7 @@ fn names(nodes: &[Node]) -> String {
     nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns `node`, but with the set's existing spelling of its address if both name the same place.
+/// Returns a copy of `node`. If `members` spells the same address differently, the copy uses the spelling from `members`.
 fn spelt(members: &MemberSet, node: &Node) -> Node {
     members.get(node.id).filter(|known| is_same_place(known, node)).unwrap_or(node).voting(node.is_voting())
 }
@@ -176,7 +178,7 @@ pub fn check_list(nodes: &[Node]) -> Result<(), String> {
     }
 }
 
-/// Whether two entries name the same ports of the same machine, as far as that is known without a DNS look-up.
+/// Whether two members have the same ports on the same machine, as far as that is known without a DNS look-up.
 #[must_use]
 pub fn is_same_place(one: &Node, other: &Node) -> bool {
     let machine = |node: &Node| match node.host() {
@@ -191,7 +193,7 @@ pub fn is_same_place(one: &Node, other: &Node) -> bool {
         && (one.rsl_port, one.effective_learn_port()) == (other.rsl_port, other.effective_learn_port())
 }
 
-/// Whether two entries have the same address in the same spelling. The right to vote is ignored.
+/// Whether two members have the same address, spelled the same way. It does not matter whether they vote.
 pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
     is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())
 }
@@ -233,7 +235,7 @@ pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
     Ok(Lists::plain(present).judge(edit)?)
 }
 
-/// The members that the edit adds, moves, promotes or lists.
+/// The members that `edit` adds, gives a new address, makes voters, or names in a complete member list.
 #[must_use]
 pub fn named_by(edit: &Edit) -> Vec<MemberId> {
     match edit {

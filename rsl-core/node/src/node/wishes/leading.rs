@@ -1,5 +1,5 @@
-//! The primary's side of a stepwise membership change. The primary tells the requesting member whether its configuration is current,
-//! commits that member's proposed list, and carries out the steps [V7-56].
+//! The primary's side of a stepwise membership change. The primary tells the requesting member whether that member knows the newest
+//! configuration, commits that member's proposed list, and carries out the steps [V7-56].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,24 +14,25 @@ use crate::shared::Cookie;
 use crate::types::{Ballot, Instant, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Echo, Obstacle, WishOffer};
 
-/// How long a primary that leaves the set tries to hand over first.
+/// How long a primary tries to hand over to a successor before it leaves the set.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
-/// The round number of the last `MemberNote` received from each member.
+/// The sequence number of the last `MemberNote` received from each member.
 type Rounds = Vec<(MemberId, u64)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
-    /// A leadership check in progress: the term, the start of the check, and the `MemberNote` sequence numbers received before the start.
-    /// The primary confirms those notes once a majority has followed it after the start.
+    /// A check in progress that this member is still the primary. Holds the term, the start of the check, and the sequence number of each
+    /// member's last `MemberNote` before that start. The primary confirms those messages once a majority has acknowledged it as primary
+    /// since the start.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
-    /// The moment at which the next step became due. A member counts as alive only if it has replied since then, because it may have
-    /// crashed just before.
+    /// The moment at which the next step of the membership change became due. A member counts as alive only if it has replied since then,
+    /// because it may have crashed just before.
     due_since: Option<Moment>,
     /// The term in which this primary has begun a handover, and when.
     handed_over: Option<(Term, Instant)>,
@@ -41,13 +42,13 @@ pub(super) struct Leading {
 #[derive(Debug, Default)]
 pub(super) struct PrimaryReport {
     pub(super) obstacle: Option<Obstacle>,
-    /// The member whose requested change of the members is blocked by `obstacle`.
+    /// The member that requested the membership change that `obstacle` is blocking.
     pub(super) asker: Option<MemberId>,
     pub(super) confirmed: Rounds,
 }
 
 impl Leading {
-    /// Records each change of the members that goes to the engine, whoever has asked for it.
+    /// Records each membership change that is passed to the engine, whether an operator or the application has requested it.
     pub(super) fn note_change(&mut self, core: &Engine, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
             self.proposed = Some(((core.reached().1, core.promised()), Cookie(token.0) == Cookie::OPERATOR));
@@ -98,7 +99,8 @@ impl Leading {
         report
     }
 
-    /// Takes the next step towards the offered or the recorded list of members, if possible. Returns what the change waits for.
+    /// Takes the next step of a membership change, if possible. The target is the member list in `offer`, or without an offer the committed
+    /// target list. Returns what the change is waiting for.
     fn take_step(
         &mut self,
         cx: &mut Context,
@@ -161,8 +163,8 @@ impl Leading {
             self.due_since = Some(since);
             return Obstacle::Changing;
         }
-        // The wanted members are recorded only if all releases support that. An earlier release would pass the list to the application as a
-        // part of the configuration cookie.
+        // The target member list is stored in the configuration cookie only if every member's release supports that. An earlier release
+        // would pass the list to the application as part of the cookie.
         let knows_wishes = |node: &Node| {
             let was_asked =
                 lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
@@ -170,8 +172,8 @@ impl Leading {
         };
         let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
         let (nodes, obstacle) = match step {
-            // Once this member is the only voter, no other member can contradict its digest. So its state must be
-            // checked before this step [V7-65].
+            // This step would make this member the only voter, and no other member could then contradict its digest. So this member's state
+            // must be checked first [V7-65].
             Step::Change(nodes)
                 if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
             {
@@ -187,8 +189,8 @@ impl Leading {
                 }
                 return Obstacle::Changing;
             }
-            // The step is blocked. Commit the target list anyway, in a change that keeps the current members, unless the obstacle is about
-            // to fail the request.
+            // The step is blocked. Commit the target member list anyway, in a configuration change that keeps the current members. Do not
+            // commit it if the request is about to be refused because of the obstacle.
             Step::Wait(obstacle) => match (&obstacle, offer) {
                 (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)

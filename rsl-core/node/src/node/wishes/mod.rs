@@ -1,8 +1,8 @@
-//! Takes a set step by step to the members that an operator wants. Such a request is called a *wish* [V7-56].
+//! Changes a set's members step by step, as an operator has requested. The code calls such a request a *wish* [V7-56].
 //!
 //! 1. Any member takes a wish, and waits until the primary confirms that this member knows the newest configuration.
-//! 2. The member applies the edit to that configuration, and offers the resulting list. The primary ignores an offer for any
-//!    other configuration.
+//! 2. The member applies the edit to that configuration, and offers the resulting list. The primary ignores an offer for any other
+//!    configuration.
 //! 3. The primary commits the list with its first change, before it waits for anything. Each later primary continues from that record.
 //!
 //! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering the list.
@@ -42,9 +42,9 @@ use crate::wire::{Announcement, Echo, MemberNote, Named, Obstacle, WishOffer};
 
 /// The time between two polls while a change of the members is unfinished.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
-/// The pause before a first checkpoint is asked for again.
+/// How long to wait before repeating the request for a first checkpoint.
 const CHECKPOINT_RETRY: Duration = Duration::from_millis(250);
-/// The primary raises an alert when a step has waited this long.
+/// The primary raises an alert when a step of a membership change has waited this long.
 const ALERT_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ pub(super) struct Wishes {
     notes: Notes,
     leading: Leading,
     poll_at: Option<Instant>,
-    /// The members that have answered without any configuration. They can begin only with a checkpoint.
+    /// The members that have reported having no configuration yet. They need a checkpoint in order to join.
     blank: BTreeSet<MemberId>,
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
@@ -70,7 +70,7 @@ pub(super) struct Wishes {
     last_plain_from: Option<Decree>,
 }
 
-/// The facts that stay fixed during one poll.
+/// The values that stay fixed during one poll of a membership change.
 #[derive(Clone, Copy)]
 struct Poll<'a> {
     now: Instant,
@@ -79,7 +79,7 @@ struct Poll<'a> {
     lists: &'a Lists,
     notes: &'a Notes,
     peers: Peers<'a>,
-    /// A caller waits at this member.
+    /// True if a local caller is waiting for a membership change.
     has_caller: bool,
 }
 
@@ -138,7 +138,7 @@ impl Poll<'_> {
 }
 
 impl Lists {
-    /// The present members, and the wanted members of an unfinished change.
+    /// Returns the current members and, if a membership change is in progress, its target members and the `obstacle` that delays it.
     pub(super) fn shown(&self, obstacle: Option<Obstacle>) -> Wanted {
         let wanted = self.has_wish.then(|| self.wanted.clone());
         Wanted {
@@ -212,7 +212,7 @@ impl Wishes {
         !self.open.is_empty()
     }
 
-    /// The present members and, during an unfinished change, the wanted members and what the change waits for.
+    /// Returns the current members. During a membership change, also returns the target members and what the change is waiting for.
     pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         let poll =
@@ -236,7 +236,7 @@ impl Wishes {
     ) {
         let Wishes { lists, notes, open, leading, plain_from, last_plain_from, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
-        // Start from this member's previous `MemberNote`. If this member is the primary, that note holds the progress report that local
+        // Start from this member's previous `MemberNote`. If this member is the primary, that message holds the progress report that local
         // callers read.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
@@ -244,8 +244,9 @@ impl Wishes {
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Without `saves_in_turn`, all members save a checkpoint at once after a change, and none can become primary meanwhile. So report
-        // "not ready" during that save. Ignore later saves, because a member with a large state may save continuously under load.
+        // Without `saves_in_turn`, all members save a checkpoint at the same time after a membership change, and none can become primary
+        // meanwhile. So report "not ready" during that save. Ignore later saves, because a member with a large state may save continuously
+        // under load.
         let is_saving = !cx.settings.engine.saves_in_turn
             && (status.saving || plain_from.is_some())
             && cx.files.current_checkpoint() < *last_plain_from;
@@ -266,7 +267,8 @@ impl Wishes {
         note.is_asking |= leading.is_asking();
         self.poll_at = None;
         if note.is_asking || (status.role != Role::Inactive && (is_asked || is_behind || lists.has_wish)) {
-            // Without a majority or a primary a change can wait for days, so it is polled quickly only while a caller waits.
+            // Without a majority or a primary, a membership change can be stuck for days. So poll it frequently only while a caller is
+            // waiting.
             let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
             let is_quick =
                 is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
@@ -291,8 +293,8 @@ impl Wishes {
         self.open_way_back(cx, status);
     }
 
-    /// Requests a checkpoint once the list of members is readable by the legacy library again. After a rollback, that library then replays
-    /// no list that it cannot read.
+    /// Requests a checkpoint once the member list is readable by the legacy library again. After a rollback, that library starts from this
+    /// checkpoint, and so never replays a member list that it cannot read.
     fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
         let role = status.role;
         // Delay the checkpoint until the new configuration has its first log entry, because a member starts no election while it is saving.
@@ -309,8 +311,8 @@ impl Wishes {
         }
     }
 
-    /// Gets this member a first checkpoint when a new member needs one. A secondary saves it. A primary copies it instead, because the
-    /// primary's state may hold changes that are not replicated yet.
+    /// Obtains a checkpoint if this member has none and a new member needs one. A secondary saves its own state. A primary copies another
+    /// member's checkpoint instead, because the primary's state may hold changes that are not replicated yet.
     fn get_checkpoint(&mut self, cx: &mut Context, now: Instant, status: &Status, is_awaited: bool) {
         let is_needed = (is_awaited || !self.blank.is_empty())
             && cx.files.current_checkpoint().is_none()

@@ -25,8 +25,8 @@ pub(super) struct Moment {
 #[derive(Debug)]
 pub(super) struct Notes {
     own: MemberId,
-    /// The sequence number (round) of this member's last `MemberNote`. It starts at a random value, so that replies to
-    /// an earlier process do not count.
+    /// The sequence number of this member's last `MemberNote`. It starts at a random value, so that replies to messages from before a
+    /// restart are ignored.
     pub(super) round: u64,
     /// The last `MemberNote` of each member, including this member, and when it arrived.
     last: BTreeMap<MemberId, (Instant, MemberNote)>,
@@ -56,22 +56,22 @@ impl Notes {
         (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
     }
 
-    /// The last round number received from each member whose `MemberNote` has not expired. It is 0 for a release that
-    /// sends no round numbers.
+    /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is 0 if the member's release
+    /// sends none.
     pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
         self.fresh(now)
             .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
             .collect()
     }
 
-    /// Returns whether `rounds` acknowledges a `MemberNote` from this member with a sequence number of at least `round`.
+    /// Returns whether the sequence numbers in `rounds` show that this member's `MemberNote` number `round`, or a later one, was received.
     fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
-    /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The confirmation must answer this
-    /// member's note `round` or a later note. Release 1.1.0 sends no confirmations, so any note from such a primary counts if it arrived
-    /// after `since`.
+    /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The confirmation must answer a
+    /// `MemberNote` from this member with a sequence number of at least `round`. A primary with release 1.1.0 sends no confirmations, so
+    /// any of its `MemberNote` messages counts if it arrived after `since`.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
         self.last.iter().any(|(member, (at, note))| {
             note.configuration <= number
@@ -86,7 +86,7 @@ impl Notes {
         Moment { round: self.round, at: now, accepted: status.accepted.decree }
     }
 
-    /// Whether a member has followed this primary after the moment `since`.
+    /// Whether `member` has acknowledged this replica as its primary after the moment `since`.
     pub(super) fn has_followed(&self, status: &Status, member: MemberId, since: Moment) -> bool {
         let vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
         let echoes = |echo: &Echo| echo.promised == self.own && self.repeats(&echo.heard, since.round);

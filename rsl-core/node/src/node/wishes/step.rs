@@ -1,4 +1,4 @@
-//! The next safe step from the present members to the wanted ones [V7-56].
+//! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
 
 use super::judge::{Lists, is_same_entry, is_same_place, votes};
 use crate::types::{MemberId, MemberSet, Node};
@@ -8,7 +8,7 @@ use crate::wire::Obstacle;
 pub(super) struct Facts<'a> {
     pub(super) primary: MemberId,
     pub(super) has_checkpoint: bool,
-    /// No handover has timed out in this term.
+    /// True unless a handover has timed out under the current configuration and ballot.
     pub(super) may_hand_over: bool,
     /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
@@ -16,11 +16,11 @@ pub(super) struct Facts<'a> {
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
     /// Whether the first member receives the second member's messages. True unless the opposite is known.
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
-    /// The member may vote, and has applied nearly everything.
+    /// Returns whether a member is able to vote, and has applied nearly all of the log.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member has reported that it is not ready.
     pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
-    /// The member is known to run a release without non-voting members.
+    /// Returns whether a member is known to run a release that does not support non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member would continue the pending change if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
@@ -37,8 +37,8 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
     members.nodes.iter().filter(|node| holds(node)).map(|node| node.id).collect()
 }
 
-/// Chooses the next step. Members move first. Then new members join as non-voting members. Finally, one step makes all promotions,
-/// demotions and removals.
+/// Chooses the next step of a membership change. Address changes come first. Then new members join as non-voting members. Finally, one step
+/// makes all promotions, demotions and removals.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Lists { present, before, .. } = lists;
     // A member that moves does not count as working, because the others may not reach its new address. A sole voter needs no others.
@@ -75,7 +75,7 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if joiners.is_empty() {
         next = wanted.clone();
     } else {
-        // All earlier members stay until the last step, so that they are still there if the change is cancelled.
+        // All members from before the change stay until its last step, so that they are still there if the change is cancelled.
         next.nodes.retain(|node| before.contains(node.id) || wanted.contains(node.id));
         next.nodes.extend(joiners.iter().map(|node| node.voting(false)));
     }
@@ -94,8 +94,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if !joiners.is_empty() {
         return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
     }
-    // If some member's release lacks non-voting members, new members vote at once and look like old voters. A request that replaces the
-    // whole list then waits for all voters to catch up.
+    // If some member's release does not support non-voting members, new members vote at once and cannot be told apart from existing voters.
+    // A request that replaces the whole member list then waits for all voters to catch up.
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
@@ -115,8 +115,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
 }
 
-/// Whether a step to `next` has to wait for the members that the primary has never heard. Such a member may run the legacy library, which
-/// would count non-voting members as voters.
+/// Whether the change to the member list `next` must wait until the primary has heard from every member. A member that has never been heard
+/// from may run the legacy library, which would count non-voting members as voters.
 pub(super) fn needs_known_releases(
     lists: &Lists,
     next: &[Node],
@@ -124,10 +124,10 @@ pub(super) fn needs_known_releases(
     has_had_legacy: bool,
 ) -> bool {
     let non_voting = |nodes: &[Node]| nodes.iter().filter(|node| !node.is_voting()).count();
-    // A dead member must stay replaceable, so one new voter may catch up. That is safe: a majority that counts a single non-voting member
-    // still overlaps every majority of the voters.
+    // It must remain possible to replace a dead member, so one future voter may catch up as a non-voting member. That is safe even if a
+    // legacy member counts it as a voter: with only one extra member, any majority still overlaps every majority of the real voters.
     let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
-    // A wish is recorded only if all releases are known.
+    // A target member list is committed only if every member's release is known. So if there is such a list, no wait is needed.
     !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
 }
 

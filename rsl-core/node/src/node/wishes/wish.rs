@@ -12,7 +12,7 @@ use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
 use crate::wire::{Obstacle, WishOffer};
 
-/// A change is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
+/// A membership change is refused only after an obstacle has lasted this long, because a new primary needs time to hear from all members.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The progress of a requested membership change.
@@ -26,7 +26,7 @@ pub enum WishState {
     Done,
     /// The request was given up because of this obstacle.
     Refused(Obstacle),
-    /// The edit does not fit the members, or its result is not a valid set.
+    /// The requested change cannot be applied to the current members, or would result in an invalid set.
     Invalid(String),
 }
 
@@ -45,7 +45,8 @@ pub struct Wish {
     pub is_forced: bool,
     /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses, with their features.
     pub newcomers: Vec<(MemberId, u64)>,
-    /// Receives the progress several times a second. Returning false withdraws the request, unless it is recorded already.
+    /// Called with the progress of the membership change several times a second. Returning false withdraws the request, unless the request
+    /// is already committed.
     pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
 }
 
@@ -55,34 +56,37 @@ impl fmt::Debug for Wish {
     }
 }
 
-/// What a member knows of its set at one poll.
+/// What a member knows about its set when it polls a membership change.
 pub(super) struct View<'a> {
     pub(super) now: Instant,
     pub(super) own: MemberId,
     pub(super) status: &'a Status,
     pub(super) lists: &'a Lists,
-    /// What the primary is waiting for, and the member whose requested change it is working on.
+    /// `obstacle` is what the primary is waiting for. `asker` is the member that requested the membership change on which the primary is
+    /// working.
     pub(super) obstacle: Obstacle,
     pub(super) asker: Option<MemberId>,
-    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments are a `MemberNote` sequence
-    /// number and a time; older confirmations do not count.
+    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments are the sequence number of a
+    /// `MemberNote` and a time. A confirmation from before that message or time does not count.
     pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
     pub(super) takes_part: bool,
 }
 
-/// A requested change of the members whose caller is still waiting.
+/// A requested membership change for which the caller is still waiting.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) wish: Wish,
-    /// The round number of the first `MemberNote` after the call, and the time of the call. `None` once the primary has confirmed that this
-    /// member knows the newest configuration.
+    /// The sequence number of the first `MemberNote` that this member sends after the change was requested, and the time of that request.
+    /// `None` once the primary has confirmed that this member knows the newest configuration.
     unconfirmed: Option<(u64, Instant)>,
-    /// The edit that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel` are stored as the resulting member list.
+    /// The membership change that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel` are stored as the resulting
+    /// member list.
     goal: Option<Edit>,
     is_recorded: bool,
-    /// When the primary began to report the blocking obstacle. The request is refused if the obstacle lasts too long.
+    /// When the primary first reported the obstacle that blocks this membership change. The change is refused if the obstacle lasts too
+    /// long.
     blocked_since: Option<Instant>,
 }
 
@@ -91,8 +95,8 @@ impl Open {
         Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
     }
 
-    /// Advances the request and returns its state. If the members must change and `offer` is still empty, stores the proposal for the
-    /// primary in `offer`.
+    /// Advances this membership change request and returns its state. If the member list must change and `offer` is still `None`, stores in
+    /// `offer` the proposal to send to the primary.
     pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
         self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
@@ -165,17 +169,17 @@ impl Open {
     }
 }
 
-/// Returns the state of a request after its `goal` has been committed as part of the target member list.
+/// Returns the progress of a requested membership change, once the committed target member list includes the edit `goal`.
 fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let View { status, lists, own, .. } = *view;
-    // `Edit::Set` may keep a member that is down, so that edit waits only for the local member to become ready.
+    // The list in an `Edit::Set` may include an existing member that is down. So for that edit, wait only until the local member is ready.
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
     if !is_met(&lists.present, goal) {
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
-        // This member has to execute the change first, because the caller may next ask it for the list of members.
+        // Do not report success until this member has executed the change, because the caller may next ask this member for the member list.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
         // This member was removed, so the caller may stop it next. Report success only once the new configuration is running, because until

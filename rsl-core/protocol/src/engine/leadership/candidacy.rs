@@ -24,13 +24,13 @@ const MAX_RETRY_PAUSE: u64 = 1_000_000;
 /// The state of a candidate.
 #[derive(Debug)]
 pub(super) struct Candidate {
-    /// The Prepare with its checksum, as the candidate resends it.
+    /// The Prepare message, including its checksum. It is kept so that the candidate can resend it.
     prepare: Prepare,
     /// The number of the log append that persists this replica's own promise.
     promised: AppendSeq,
     /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
     freshest: Vote,
-    /// When the Prepare was last due for all peers.
+    /// When the Prepare was last due to be sent to all peers. Resends to disconnected peers alone do not update this time.
     sent_at: Instant,
     /// The candidacy ends without success at this time.
     gives_up_at: Instant,
@@ -50,9 +50,9 @@ pub(in crate::engine) enum Candidacy {
 }
 
 impl Leadership {
-    /// Starts to collect promises for `prepare`, which must already be sent and be the last log record. `is_in_place` means that the
-    /// application still regards this replica as primary. In that case, the candidacy has the same timeout as a primary that waits for a
-    /// majority.
+    /// Starts to collect promises for `prepare`, which the caller must already have sent and appended as the last log record. `is_in_place`
+    /// means that the application still regards this replica as primary. In that case, the candidacy has the same timeout as a primary that
+    /// waits for a majority.
     pub(in crate::engine) fn begin_candidacy(
         &mut self,
         cx: &Context,
@@ -89,7 +89,8 @@ impl Leadership {
             return;
         }
         let reported = promise.vote.position();
-        // With pipelining, the candidate need not adopt the reported vote, because its own log already holds every committed vote [V7-17].
+        // With pipelining, the candidate need not adopt the vote that the promise reports, because its own log already holds every
+        // committed vote [V7-17].
         let is_linked = candidate.freshest.is_linked();
         if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
             return;
@@ -121,8 +122,8 @@ impl Leadership {
         Some(candidate.freshest)
     }
 
-    /// A peer has promised a ballot above this candidate's, so this ballot cannot win. Tries a higher one soon
-    /// [HARD-325].
+    /// Schedules an early retry with a higher ballot. Called when this candidate's ballot cannot win, because a peer has promised a higher
+    /// one [HARD-325].
     pub(in crate::engine) fn retry_candidacy_soon(&mut self, cx: &Context, prng: &mut Prng) {
         let pause = Duration::from_micros(prng.below(MAX_RETRY_PAUSE));
         let pause = if cx.settings.fast_failover { pause / 16 } else { pause };
@@ -169,7 +170,7 @@ impl Leadership {
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
             if cx.settings.fast_failover && is_cheap {
-                // Resend early. A peer may have ignored the Prepare during its own status round, or missed it while reconnecting.
+                // Resend the Prepare early. A peer may have ignored it while waiting for status replies, or missed it while reconnecting.
                 out.resend_to_idle(cx, &message, has_promised);
             } else {
                 out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);
@@ -188,7 +189,8 @@ impl Leadership {
     }
 }
 
-/// The empty vote that stands for the first decree of a configuration has no checksum [WIRE-92] [HARD-31].
+/// Verifies the checksum of the vote in `promise`. The empty placeholder vote at the start of a configuration has no checksum, and is also
+/// valid [WIRE-92] [HARD-31].
 fn reported_vote_is_sound(promise: &PrepareAccepted) -> bool {
     let vote = &promise.vote;
     (vote.ballot() == Ballot::EMPTY && vote.header().checksum == 0) || vote.checksum_is_valid()

@@ -1,6 +1,6 @@
-//! The timing of elections with fast fail-over. A closed connection counts as evidence that the primary has failed, the
-//! steps of an election are repeated within milliseconds, and a member starts an election only if a majority has lost
-//! the primary too (pre-vote). Without the setting, all times are those of the legacy library.
+//! The timing of elections with fast fail-over. A closed connection counts as evidence that the primary has failed. The steps of an
+//! election are retried within milliseconds. A member starts an election only if a majority has also lost contact with the primary
+//! (pre-vote). With `fast_failover` off, the legacy library's timing applies.
 
 use std::mem;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl Leadership {
         self.pause
     }
 
-    /// A heartbeat has arrived.
+    /// Resets the election timer when a heartbeat arrives from the primary.
     pub(in crate::engine) fn heard_primary(&mut self, cx: &Context, subscription: &Subscription) {
         self.set_timer(cx, subscription, Reason::Heartbeat);
         self.live_primary = None;
@@ -36,8 +36,8 @@ impl Leadership {
         }
     }
 
-    /// A vote has arrived. A replica that catches up gets no heartbeats, so votes are its only sign that the primary is alive. Votes may be
-    /// a `heartbeat_interval` apart.
+    /// Treats an incoming vote as a sign that the primary is alive, because a replica gets no heartbeats while it catches up. The primary
+    /// then counts as alive for one `heartbeat_interval`, since votes may be that far apart.
     pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
         if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
             self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
@@ -56,8 +56,8 @@ impl Leadership {
             return Duration::ZERO;
         }
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
-        // Count long messages in transit too. Until a new primary sends its first heartbeat, a long promise or vote is the only sign of
-        // that primary.
+        // A long message in transit also counts as contact with a primary. Until a new primary sends its first heartbeat, a long promise or
+        // vote is the only sign that this primary exists.
         let heard = heartbeat
             .max(acceptor.received_at())
             .max(Some(self.traffic.heard_at()).filter(|_| cx.settings.fast_failover || heartbeat.is_some()))
@@ -101,8 +101,8 @@ impl Leadership {
         self.pause = Duration::ZERO;
     }
 
-    /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The status round serves as the
-    /// pre-vote.
+    /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The round of status queries before an
+    /// election serves as the pre-vote.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
         let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
         cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()

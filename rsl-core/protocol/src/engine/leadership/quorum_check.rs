@@ -1,7 +1,7 @@
-//! When a primary steps down by itself: a majority no longer answers, or its log hangs.
+//! Makes a primary step down if a majority no longer replies, or if the primary's log writes hang.
 //!
-//! While members answer, a primary that makes no progress only stops proposing (`watch_progress`), and keeps its requests until another
-//! primary is elected. If all disks are slow, no successor would do better.
+//! As long as the members reply, a stalled primary only stops proposing (see `watch_progress`). It keeps its requests until another primary
+//! is elected, because no successor would do better if all disks are slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,11 +23,10 @@ pub(in crate::engine) enum Tenure {
     StepsDown,
 }
 
-/// What a primary knows about its majority and its log. It checks both every second while a vote or a log
-/// record waits.
+/// Tracks how long a primary has waited for replies from a majority, and for its own log writes. Both are checked every second while a vote
+/// or a log write is pending.
 ///
-/// Each check adds at most two seconds to the measured waiting time. Otherwise a process that was suspended would step down when it
-/// resumes.
+/// Each check adds at most two seconds to the measured waiting time. Otherwise a suspended process would step down as soon as it resumed.
 #[derive(Debug, Default)]
 pub(super) struct QuorumCheck {
     /// The time of the last check.
@@ -63,7 +62,7 @@ impl Leadership {
         self.check.majority_answered();
     }
 
-    /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
+    /// Records that `member` has replied to this replica. Even a refusal proves that the member is reachable.
     pub(in crate::engine) fn note_response(&mut self, cx: &Context, member: MemberId) {
         if !cx.is_voter(member) {
             return;
@@ -81,8 +80,8 @@ impl Leadership {
         waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
     }
 
-    /// Makes the primary step down if no majority replies or the log hangs. Before that timeout, queries the members that have not
-    /// replied [HARD-323].
+    /// Makes the primary step down if no majority replies, or if a log write hangs, for longer than a timeout. Before the timeout expires,
+    /// queries the members that have not replied [HARD-323].
     pub(in crate::engine) fn check_quorum(
         &mut self,
         cx: &Context,
@@ -121,8 +120,8 @@ impl Leadership {
         Tenure::Continues
     }
 
-    /// Sends a status query to the silent members. A member answers it even if it is busy or its disk is slow
-    /// [PROTO-48]. The query does not wait for this replica's log, which may be what hangs.
+    /// Sends a status query to the voters that have not replied. Even a busy member, or one with a slow disk, answers such a
+    /// query [PROTO-48]. The query is sent without waiting for local log writes, because those may be hung.
     fn query_silent_peers(&self, cx: &Context, out: &mut Emitter) {
         let query = Named::StatusQuery(cx.own_header(cx.accepted.ballot()));
         let silent = cx.voters().filter(|member| !self.check.answered.contains(member));

@@ -7,10 +7,11 @@ use crate::engine::context::Context;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId};
 
-/// How long a founder delays its first election, per founder with a higher id.
+/// A founder delays its first election by this much for each founder that has a higher id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
-/// The time at which a secondary starts a status round, unless a newer vote arrives first. An election may follow the round. `None`: never.
+/// The election timer. When it fires, a secondary asks the other members for their status, and may then start an election. A newer vote
+/// resets the timer. `None` means that the timer is not set.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimer(Option<Instant>);
 
@@ -25,7 +26,7 @@ impl ElectionTimer {
 pub(in crate::engine) enum Reason {
     /// This replica has accepted a vote for another decree [PROTO-66].
     NextVote { received_at: Instant },
-    /// This replica has promised a higher ballot, whose owner gets time to win [PROTO-69].
+    /// This replica has promised a higher ballot. The timer gives that ballot's candidate time to win [PROTO-69].
     HigherPromise,
     /// A heartbeat of the primary has arrived.
     Heartbeat,
@@ -33,19 +34,20 @@ pub(in crate::engine) enum Reason {
     LongMessage,
     /// The connection to the primary has closed.
     PrimaryClosed,
-    /// This replica is a secondary, which must always have an election timer. It cannot rely on later votes to set the timer: it may reject
-    /// them all because of a higher promise, and a fetched re-proposal sets no timer [PROTO-117].
+    /// This replica is a secondary, and so must always have an election timer. Later votes may never set that timer: the replica may reject
+    /// them all because it has promised a higher ballot, and fetching a re-proposed vote sets no timer [PROTO-117].
     Following,
-    /// A status round has ended. `age` is the time since any replying member last received a vote [PROTO-117].
+    /// A round of status queries has ended. `age` is the time since any replying member last received a vote [PROTO-117].
     StatusRound { age: Duration },
-    /// This replica has founded the set. All founders finish at about the same time, and the Prepare of a slower founder would depose the
-    /// winner. So the founders take turns. The highest id goes first, because that founder has the highest first ballot [V7-57].
+    /// This replica has just founded the set. All founders finish at about the same time, and the Prepare of a slower founder would depose
+    /// a newly elected primary. So the founders start their elections one after another. The founder with the highest id goes first,
+    /// because its first ballot is the highest [V7-57].
     Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,
     /// An election is due, but cannot start before the given time [PROTO-62].
     Prevented { until: Instant },
-    /// The application declines to lead, or no ballot is left [PROTO-124].
+    /// The application has declined to become primary, or the ballot numbers are exhausted [PROTO-124].
     Declined,
     /// This replica has stepped down. It starts an election only if the other members fail to elect a primary [HARD-321].
     Relinquished,
@@ -56,7 +58,7 @@ pub(in crate::engine) enum Reason {
 }
 
 impl Leadership {
-    /// The only place that sets the election timer.
+    /// Sets the election timer according to `reason`. No other code sets this timer.
     #[inline]
     pub(in crate::engine) fn set_timer(&mut self, cx: &Context, subscription: &Subscription, reason: Reason) {
         let (current, now) = (self.timer.0, cx.now);

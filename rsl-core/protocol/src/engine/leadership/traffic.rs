@@ -51,8 +51,8 @@ impl Leadership {
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         self.prolong_candidacy(cx);
-        // While the primary or candidate waits for long messages to slow members, the faster members receive nothing. Send `Busy` so that
-        // they do not start an election.
+        // While the primary or candidate is still sending long messages to slow members, the faster members receive nothing. Send `Busy` so
+        // that the faster members do not start an election.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);

@@ -1,8 +1,7 @@
 //! Handles the linked (pipelined) votes that are fetched from another member's log [V7-18].
 //!
-//! The source's log may hold votes that the source has replaced since, and votes that have not passed. So the learner
-//! collects the votes that continue its own log in `pending`. It logs them only when the last of them is newer than its
-//! own newest vote.
+//! That log may contain uncommitted votes, and votes that were later replaced. So the fetched votes that extend the local log are first
+//! buffered in `pending`. They are logged only once the last buffered vote is newer than the newest local vote.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -19,7 +18,7 @@ impl Learning {
         self.pending_len -= self.pending.drain(range).map(|vote| vote.encoded().len() as u64).sum::<u64>();
     }
 
-    /// Adds a vote of the stream. Returns the votes to accept, or why the transfer ends.
+    /// Handles the next vote fetched from another member. Returns the votes to accept, or the reason for ending the transfer.
     pub(super) fn follow_stream(
         &mut self,
         cx: &Context,
@@ -83,8 +82,8 @@ impl Learning {
         let before = vote.decree().previous();
         let is_linked = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
-            // Comparing values is enough here. The decree before the first linked vote is committed, so later ballots cannot change its
-            // value.
+            // The ballots need not match here, only the values. The decree before this vote is committed, so no later ballot can change
+            // that decree's value.
             None => self.same_value == Some(before) && vote.chosen_before() == before,
         };
         if is_linked {
@@ -97,13 +96,13 @@ impl Learning {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
         if before <= self.checkpoint {
-            // The source may have copied its checkpoint from another member. Its log up to that checkpoint may then hold votes that were
-            // never committed.
+            // The source may have copied its checkpoint from another member. The source's log up to that checkpoint may then hold votes
+            // that were never committed.
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
-        // The pending votes are committed, but the local log may already hold the same values under higher ballots. Keep the local votes.
-        // Otherwise a crash while logging the pending votes could lower those ballots.
+        // The fetched votes in `pending` are committed, but the local log may already hold the same values under higher ballots. In that
+        // case, keep the local votes. Otherwise a crash while logging the fetched votes could leave the log with lower ballots than before.
         let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
         let after = self.pending.iter().skip(1).chain([vote]);
         let held = self.pending.iter().map_while(own).zip(after).enumerate();
@@ -116,8 +115,8 @@ impl Learning {
 /// Returns true if `vote` continues the local log directly, so that no buffered vote is needed before it.
 fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
     let decree = vote.decree();
-    // `vote` also fits if the local vote for the same decree has the same link. This covers a preceding local vote that was re-proposed,
-    // and so has a different ballot than the link refers to.
+    // `vote` also continues the log if the local vote for the same decree has the same `Link` to its predecessor. This matters if the local
+    // predecessor was re-proposed, because its ballot then differs from the ballot in the `Link`.
     let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
         && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
     decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)
@@ -131,7 +130,7 @@ fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
         && window.repeated_ballot(cx).is_some_and(|own| own > first.ballot())
 }
 
-/// An upper bound for the bytes of unchosen votes in a log: a full window, plus one vote at each end.
+/// Returns an upper bound on the bytes of uncommitted votes in a log: a full pipelining window, plus one vote at each end.
 const fn most_unpassed(cx: &Context) -> u64 {
     cx.settings.window.bytes + 2 * cx.settings.max_vote_len
 }

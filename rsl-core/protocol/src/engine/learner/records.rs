@@ -1,4 +1,4 @@
-//! Takes the records that a transfer brings from the log of another member [XFER-14].
+//! Handles the log records that are fetched from another member [XFER-14].
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use crate::wire::{Header, Vote, VoteContent};
 const FORGOTTEN_ELECTION: &str = "this log holds an election that the set has never known, because an old directory took part in \
     it. This member has to start with an empty directory (see docs/RECOVERY.md#an-old-directory)";
 
-/// The result of handling one learned record.
+/// The result of handling one log record that was fetched from another member.
 pub(in crate::engine) enum Learned {
     Continue,
-    /// The transfer has reached the votes in the cache.
+    /// The fetch is complete, because it has closed the gap between the log and the cached votes.
     Done,
     /// This replica needs the source's checkpoint before it can use the rest of the source's log.
     Unproved,
@@ -24,7 +24,7 @@ pub(in crate::engine) enum Learned {
 }
 
 impl Learner {
-    /// Validates a fetched record. An error ends the transfer, and gives the reason.
+    /// Validates a log record that was fetched from another member. An error contains the reason, and ends the fetch.
     pub(in crate::engine) fn check_record(
         &mut self,
         cx: &Context,
@@ -35,8 +35,8 @@ impl Learner {
         if record.header().configuration != cx.configuration.number {
             return Err("a record of another configuration");
         }
-        // Check plausibility only for promises. A vote comes from an elected primary, but a promised ballot may come from a faulty
-        // candidate. Skip the check if this replica has no ballot to compare with [HARD-306].
+        // Check only a Prepare for an implausibly high ballot, because it may come from a faulty candidate, whereas a vote comes from an
+        // elected primary. Skip the check if this replica has no ballot to compare with [HARD-306].
         let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
         if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
             return Err("an implausible ballot");
@@ -47,8 +47,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Returns false if an earlier fetched vote conflicts with the accepted vote, and `record` builds on that fetched vote. Accepting
-    /// `record` would then commit the wrong value [DEC-21].
+    /// Clears a conflict between a fetched vote and the locally accepted vote, if `record` replaces both with a higher ballot. Returns
+    /// false if a conflict remains and `record` is not a Prepare. Accepting `record` would then commit the wrong value [DEC-21].
     fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
         let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
@@ -60,14 +60,16 @@ impl Learner {
         learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
-    /// Records that the transfer has delivered a reconfiguration decision. The next fetched vote has to follow the newest accepted vote.
+    /// Records that the fetch has delivered the log record that commits a configuration change. The next fetched vote must follow the
+    /// newest accepted vote.
     pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
         if let Some(learning) = &mut self.learning {
             learning.last = Some(cx.accepted.position());
         }
     }
 
-    /// Handles a fetched vote, and returns the votes to accept. An `Err` says whether the transfer continues or ends instead.
+    /// Handles a fetched vote, and returns the votes to accept. An `Err` means that nothing is accepted, and says whether the transfer
+    /// continues.
     pub(in crate::engine) fn take_vote(
         &mut self,
         cx: &Context,
@@ -78,7 +80,8 @@ impl Learner {
             let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
             learning.follow_stream(cx, window, vote)
         } else if cx.accepted.is_linked() {
-            // In a log, votes without a `Link` come before all linked votes, so this vote is old.
+            // This vote is not linked to its predecessor, but the newest accepted vote is. Unlinked votes always come first in a log, so
+            // this vote is old and is skipped.
             Err(Learned::Continue)
         } else {
             self.take_unlinked(cx, vote)
@@ -101,7 +104,7 @@ impl Learner {
                     && (position.decree == current.decree || position.decree.follows(current.decree))
             }
         };
-        // Detect whether the source has committed this replica's next decree under a ballot below this replica's accepted ballot.
+        // Detect whether the source has committed the decree after this replica's newest vote, but under a lower ballot than that vote has.
         let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
         if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
             return Err(Learned::Failed(FORGOTTEN_ELECTION));
@@ -124,8 +127,8 @@ impl Learner {
         }
         let mut taken = VecDeque::with_capacity(2);
         if !position.is_next(&current) {
-            // The next decree has a higher ballot than the log's newest vote. This replica inserts a synthetic vote between the two, to
-            // keep the log in order. It never acknowledges that vote [XFER-16].
+            // The fetched vote for the next decree has a higher ballot than the newest vote in the local log. To keep the log in order,
+            // this replica constructs a filler vote and inserts it between the two. It never acknowledges the filler vote [XFER-16].
             RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {
@@ -144,7 +147,7 @@ impl Learner {
         Ok(taken)
     }
 
-    /// Records that `decree` has been fetched. Returns `Done` once the transfer has reached the cached votes.
+    /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the log and the cached votes.
     pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
         let first = acceptor.cache().first_decree();
         let Some(learning) = &mut self.learning else { return Learned::Continue };

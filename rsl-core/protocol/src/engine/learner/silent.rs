@@ -1,5 +1,5 @@
-//! The sources that have gone silent in a transfer. Each of them has cost a receive timeout, so they are asked
-//! last [XFER-53].
+//! Tracks the members that stopped responding while this replica was fetching from them. They are tried last, because each has already
+//! wasted a receive timeout [XFER-53].
 
 use super::Answer;
 use crate::engine::context::Context;
@@ -9,21 +9,24 @@ use crate::types::{Instant, MemberId};
 pub(super) struct SilentSources {
     /// The members that stopped responding during their last transfer, oldest first. Each member is avoided until the given time.
     members: Vec<(MemberId, Instant)>,
-    /// When the last silent source was added.
+    /// When a member was last added to `members` because it stopped responding during a fetch.
     added_at: Option<Instant>,
-    /// The most recently added source. Set only if an election cancelled its transfer before the timeout.
+    /// The source most recently added to `members`. Set only if it was added because an election cancelled its transfer, rather than
+    /// because of a timeout.
     given_up: Option<MemberId>,
-    /// The source of the last transfer that an election cancelled. It stays set when a new transfer from that source starts.
+    /// The member whose fetch was most recently cancelled by an election. Unlike `given_up`, this field stays set when a new fetch from
+    /// that member starts.
     spared: Option<MemberId>,
     wait: Wait,
 }
 
-/// Tracks the wait for a better source to fetch from. A status round acts on the first replies, which may come from a source that timed out
-/// earlier. The learner therefore waits one round for a better source. In the next round, it accepts any source that ranks as well as the
-/// previous round's best.
+/// Tracks the wait for a better member to fetch from. The source is chosen from the first replies to a round of status queries, and those
+/// replies may come from members that timed out in an earlier fetch. The replica then waits one round for a better source. In the next
+/// round, it accepts any source that is at least as good as the best of the previous round.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
-    /// The best rank among the sources of the last round. A lower rank is better.
+    /// The best rank among the members that this replica could have fetched from in the last round of status queries. A lower rank is
+    /// better.
     last_round: Option<usize>,
     this_round: Option<usize>,
 }
@@ -33,12 +36,13 @@ impl SilentSources {
         self.ask(member);
         // Avoid the source for long enough that the other members can time out on it too, and then elect a primary without it.
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
-        // Extend the time for which the earlier silent sources are avoided. Otherwise this replica would alternate between two silent
-        // sources.
+        // Extend the time to `until` for all other members that are still avoided. Otherwise this replica would alternate between two
+        // unresponsive members.
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
         self.added_at = Some(cx.now);
-        // A source that has sent an invitation may be a non-member, so limit the number of entries for non-members.
+        // This replica may also fetch from a non-member that has invited it to join a configuration. Limit the number of entries for such
+        // non-members.
         let is_other = |(silent, _): &(MemberId, Instant)| !cx.peers.contains_key(silent);
         let others = self.members.iter().filter(|known| is_other(known)).count();
         let excess = others.saturating_sub(cx.settings.limits.non_members);
@@ -48,15 +52,15 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
-        // The transfer may have been cancelled before the source could reply. So on the first cancellation, rank the source above those
-        // that timed out.
+        // The fetch may have been cancelled before `member` could reply. So after its first cancellation, `member` is still preferred to
+        // the members that timed out.
         if self.spared.replace(member) != Some(member) {
             self.members.rotate_right(1);
         }
     }
 
-    /// Returns true if invitations from `member` are currently ignored. This requires a transfer from `member` to have timed out. It lasts
-    /// only until other members have had time to invite, because `member` may be the only inviter.
+    /// Returns true if invitations from `member` are ignored because a transfer from it timed out. They are ignored only until other
+    /// members have had time to send invitations, because `member` may be the only one that sends any.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
         let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
@@ -67,19 +71,21 @@ impl SilentSources {
         self.members.iter().any(|(silent, _)| *silent == member)
     }
 
-    /// Returns true if other sources are currently preferred to `member`.
+    /// Returns true if this replica avoids fetching from `member`, because a recent fetch from that member timed out or was cancelled by an
+    /// election.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }
 
-    /// Removes `member` from the silent sources, because a new transfer from it begins.
+    /// Removes `member` from the list of members that timed out during a fetch, because a new fetch from it begins.
     pub(super) fn ask(&mut self, member: MemberId) {
         self.members.retain(|(silent, _)| *silent != member);
         self.given_up.take_if(|known| *known == member);
         self.wait_anew();
     }
 
-    /// Resets the wait after it has succeeded, so that the next status round may again wait for a better source.
+    /// Resets the wait for a better member to fetch from, after that wait has succeeded. The next round of status queries may then wait
+    /// again.
     pub(super) const fn wait_anew(&mut self) {
         self.wait = Wait { last_round: None, this_round: None };
     }
@@ -88,8 +94,9 @@ impl SilentSources {
         self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
-    /// Returns the `candidates` that have not timed out in a transfer or, if all have, the one with the oldest timeout. Returns `None` if
-    /// the status round should wait for a better source. `may_come` is true if more replies may arrive.
+    /// Selects the members to fetch from. Returns the `candidates` that have not timed out in an earlier fetch. If all have timed out,
+    /// returns the one whose timeout is oldest. Returns `None` if the caller should wait for a better source. `may_come` is true if more
+    /// status replies may arrive.
     pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();

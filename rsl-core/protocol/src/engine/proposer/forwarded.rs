@@ -1,5 +1,5 @@
-//! Handles [forwarded](crate::engine::forwarding) requests on the primary. Batches are accepted in order and at most once, and a batch is
-//! never split across votes.
+//! Handles, on the primary, the batches of requests that other members have [forwarded](crate::engine::forwarding). Batches are accepted in
+//! order and at most once, and a batch is never split across votes.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named};
 
-/// The primary confirms receipt of a batch immediately if the batch has at least this many bytes. Otherwise the sender would resend the
-/// batch while it waits in the queue.
+/// The size in bytes from which the primary confirms receipt of a forwarded batch immediately. Without that confirmation, the sender would
+/// resend a large batch that is still waiting in the primary's queue.
 const LONG_BATCH: u64 = 64 << 10;
 
 /// Deduplicates forwarded batches. Holds the last batch number for each member and run (process lifetime). Entries are kept for the whole
@@ -20,7 +20,8 @@ pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Run {
     last: u64,
-    /// Bit i is set if the batch `last - i` was refused. The sender resends the batch if the refusal is lost.
+    /// Bit `i` is set if batch number `last - i` was refused. This is remembered because the sender resends the batch if the refusal
+    /// message is lost.
     refused: u64,
 }
 
@@ -29,7 +30,7 @@ struct Run {
 pub(in crate::engine) struct Share {
     pub(in crate::engine) member: MemberId,
     pub(in crate::engine) id: BatchId,
-    /// The index of the batch's first request.
+    /// The index, within the vote, of the batch's first request.
     pub(in crate::engine) first: u32,
 }
 
@@ -42,13 +43,14 @@ impl Proposer {
         self.newest_shares = shares;
     }
 
-    /// The batches of `member` in the newest vote, each with the index of its first request.
+    /// Returns the request batches in the newest vote that `member` forwarded, each with the index of its first request.
     pub(in crate::engine) fn newest_batches_of(&self, member: MemberId) -> Vec<(BatchId, u32)> {
         let own = self.newest_shares.iter().filter(|share| share.member == member);
         own.map(|share| (share.id, share.first)).collect()
     }
 
-    /// Returns one batch id for each run (process lifetime) of `member`. This primary has not proposed any later batch from that run.
+    /// For each process of `member` that has forwarded batches, returns the id of the last batch that this primary may have proposed. The
+    /// primary has proposed no later batch from that process.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
             let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
@@ -57,7 +59,8 @@ impl Proposer {
         self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
     }
 
-    /// Whether the primary knows this run (process lifetime) of `member` already, or has room to remember one more run in this term.
+    /// Returns true if the primary already tracks forwarded batches from this process of `member`, or has room to track one more process in
+    /// this term. `run` is the id of the process.
     pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
         let Taken(taken) = &self.taken;
         taken.contains_key(&(member, run))

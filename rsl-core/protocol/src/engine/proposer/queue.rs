@@ -23,9 +23,9 @@ pub(super) struct QueuedVote {
     pub(super) proposal: Proposal,
     /// The new member set, if this vote changes the configuration.
     pub(super) members: Option<Arc<MemberSet>>,
-    /// This vote gives up leadership.
+    /// Whether the primary steps down with this vote.
     pub(super) relinquish: bool,
-    /// No further request joins this vote.
+    /// Whether this vote is closed to further requests.
     closed: bool,
     /// The length of the encoded vote, in bytes.
     len: u64,
@@ -45,8 +45,8 @@ impl Queue {
         self.0.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
-    /// Drops the forwarded requests, which are valid for one term only. Local requests stay, because a sole voter keeps its queue across a
-    /// membership change.
+    /// Drops the forwarded requests, which are valid for one term only. Locally submitted requests stay, because a primary that is the only
+    /// voting member keeps its queue across a membership change.
     pub(super) fn drop_forwarded(&mut self) {
         self.0.retain_mut(|vote| {
             if mem::take(&mut vote.shares).is_empty() {
@@ -64,7 +64,8 @@ impl Queue {
         self.0.iter().map(|vote| vote.len).sum()
     }
 
-    /// The last vote, if it still takes requests and has room for `len` more bytes; otherwise a new vote [PROTO-97].
+    /// Returns the last queued vote if it still accepts requests and has room for `len` more bytes. Otherwise queues and returns a new
+    /// vote [PROTO-97].
     fn vote_for(&mut self, len: u64, exclusive: bool, envelope: u64, max_len: u64) -> &mut QueuedVote {
         let joins = !exclusive && self.0.back().is_some_and(|last| !last.closed && last.len + len <= max_len);
         if !joins {
@@ -75,7 +76,7 @@ impl Queue {
         last
     }
 
-    /// The forwarded batches, in the order in which they were taken.
+    /// The forwarded batches, in the order in which they were queued.
     pub(super) fn shares(&self) -> impl Iterator<Item = &Share> {
         self.0.iter().flat_map(|vote| &vote.shares)
     }
@@ -94,7 +95,7 @@ impl Queue {
         });
     }
 
-    /// Adds the vote that gives up leadership, unless it waits already.
+    /// Queues the vote with which the primary steps down, unless such a vote is already queued.
     pub(super) fn push_relinquish(&mut self) {
         if !self.0.iter().any(|vote| vote.relinquish) {
             self.0.push_back(QueuedVote { relinquish: true, closed: true, ..QueuedVote::default() });

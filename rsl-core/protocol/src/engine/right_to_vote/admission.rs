@@ -1,8 +1,8 @@
 //! Admission decides when a replica may vote, if its data directory may have lost promises or votes [HARD-395].
 //!
 //! An acceptor that forgets can break consensus, and a member cannot tell whether its empty directory is new or wiped. The rule: **a member
-//! votes in a configuration only when it holds everything that it may have promised or accepted there.** `admission/rule.rs` lists the
-//! evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
+//! votes in a configuration only when it holds everything that it may have promised or accepted there.** `admission/rule.rs` lists the ways
+//! to prove this condition, and ADR 0023 explains why they are safe. Until the condition is proved, the replica only catches up.
 //!
 //! After a restart, the votes that the replica has learned must not be mistaken for votes that it held before the loss. A legacy program
 //! must not vote with the directory either. So the driver marks the directory at its first start (`promise.dat`), and the replica votes
@@ -37,24 +37,24 @@ pub use wait::Wait;
 /// How long a replica waits before it logs why it may not vote. It repeats the message every `REPORT_INTERVAL`.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// For this many election delays after its start, a sole voter waits for the answers of its non-voting members.
+/// How long the only voting member of a set waits at startup for answers from the non-voting members, as a multiple of the election delay.
 const NON_VOTER_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry that this replica has sent since it started.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
-    /// The number of the inquiry.
+    /// The number of the inquiry that the member has answered.
     number: u64,
     newest: Newest,
     promised: Ballot,
     version: ProtocolVersion,
     /// Set if the member may have lost data. `None`: the member's log is complete.
     doubt: Option<Doubt>,
-    /// The time of the member's last reply, measured on the `Loss::waited` clock.
+    /// The value of `Loss::waited` when the member last replied.
     heard_at: Duration,
 }
 
-/// Records the elapsed waiting time and the last inquiry number at the moment when an operator vouched. Members that replied before then
+/// The values of `Loss::waited` and `Loss::asked` at the moment when an operator vouched for this replica. Members that replied before then
 /// are queried again, because their logs may have grown.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
@@ -62,7 +62,8 @@ struct Vouched {
     asked: u64,
 }
 
-/// The state of a replica that may have lost promises or votes, and the evidence that it has gathered.
+/// The state of a replica that may have lost promises or votes, including the information that it has gathered to decide when it may vote
+/// again.
 #[derive(Debug)]
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
@@ -75,34 +76,35 @@ struct Loss {
     heard_of: u32,
     /// When a replica of a later configuration last answered or invited this one, measured on the `waited` clock.
     later_heard_at: Option<Duration>,
-    /// The configuration that the answers are about.
+    /// The number of the configuration to which `answers` applies.
     configuration: u32,
     /// How long this replica has listened for other replicas in `configuration`.
     listened: Duration,
     /// When `listened` was last updated.
     listened_at: Option<Instant>,
-    /// The total time spent waiting for replies from the other members. It excludes transfers, because the replica sends no queries during
-    /// a transfer.
+    /// The total time spent waiting for replies from the other members. It excludes time spent fetching from another member, because the
+    /// replica sends no queries then.
     waited: Duration,
     answers: BTreeMap<MemberId, Answer>,
     /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own ballot.
     primary: Option<Position>,
-    /// The time at which `primary` was set, measured on the `waited` clock.
+    /// The value that `waited` had when `primary` was set.
     primary_at: Duration,
-    /// The number of the last inquiry.
+    /// The sequence number of the last `Inquiry` message that this replica sent.
     asked: u64,
-    /// Replies to inquiries below this number are stale. This applies only to replies from members with a complete log.
+    /// A reply is stale if the number of its inquiry is below this value. This applies only to replies from members with a complete log.
     valid_from: u64,
-    /// The time of the last message from each replica. If the table is full, further non-members are recorded under the empty id, so that
-    /// no message is missed.
+    /// The time of the last message from each replica. If the table is full, any further non-members share one entry under the empty member
+    /// id, so that their messages still count.
     callers: BTreeMap<MemberId, Instant>,
-    /// The last Prepare in this configuration. It is kept because its candidate would resend it only after seconds.
+    /// The last Prepare received in this configuration. It is kept until this replica may vote, because the candidate would take seconds to
+    /// resend it.
     prepare: Option<(Origin, Prepare)>,
     /// The append that must be durable before the replica may vote. Set once all missing data has been recovered.
     ends_at: Option<AppendSeq>,
-    /// When to log next why this replica may not vote.
+    /// The next time at which this replica logs why it may not vote.
     report_at: Instant,
-    /// The reason that was logged last.
+    /// The most recently logged reason why this replica may not vote.
     reported: Option<Wait>,
 }
 
@@ -110,7 +112,7 @@ impl Loss {
     /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. Removes that marker from `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
-        // A new set has a checkpoint 0, which contains only the members.
+        // A new set starts with a checkpoint for decree 0, which contains only the member list.
         let is_empty = disk.accepted.ballot() == Ballot::EMPTY
             && disk.promised == Ballot::EMPTY
             && disk.checkpoint.is_none_or(|checkpoint| checkpoint.decree == Decree::ZERO)
@@ -118,7 +120,7 @@ impl Loss {
         (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
-    /// Starts to track a possible loss of data. Inquiries are numbered from `asked` on.
+    /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts from `asked`.
     fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
         Loss {
             proved: Progress::default(),
@@ -145,7 +147,8 @@ impl Loss {
     }
 }
 
-/// Decides whether this replica may vote. Tracks the records that it may have lost, and the progress that it has recorded.
+/// Decides whether this replica may vote. Tracks the promises and log entries that the replica may have lost, and how far its log is known
+/// to have reached.
 #[derive(Debug)]
 pub(in crate::engine) struct Admission {
     /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost. The replica must fetch that
@@ -154,9 +157,9 @@ pub(in crate::engine) struct Admission {
     /// Set while any of this replica's promises or votes may have been lost. The replica does not vote during that time.
     loss: Option<Loss>,
     newcomers: Newcomers,
-    /// What was last written to the progress file.
+    /// What was last written to the progress file (which records how far the log has reached), and when.
     noted: Noted,
-    /// Whether this replica last got its right to vote as a founder.
+    /// Whether this replica's most recent right to vote came from being a founder of the set.
     has_founded: bool,
     /// The replica's start time. It is set if the log looked complete at startup, and cleared once the replica participates. Until then,
     /// the data directory may still turn out to be a stale copy.
@@ -211,7 +214,7 @@ impl Admission {
         }
     }
 
-    /// Records that the replica has finished its initial status rounds and now participates.
+    /// Records that the replica has finished querying the other members at startup, and now participates in the set.
     pub(in crate::engine) const fn on_taking_part(&mut self) {
         self.unconfirmed_since = None;
     }
@@ -222,7 +225,8 @@ impl Admission {
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
-    /// Records how far the log once reached, according to the progress file. Call this before the engine handles its first event.
+    /// Remembers how far the log reached before the data loss, as recorded on disk in the progress file. Call this before the engine
+    /// handles its first event.
     pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.proved = progress;
@@ -241,10 +245,11 @@ impl Admission {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
-        // Number the inquiries from `cx.run`. The data was lost before this replica started, so all replies since the start are valid.
+        // Number the `Inquiry` messages starting from `cx.run`, the random id of this process. The data was lost before the process
+        // started, so the replies to all of its inquiries are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // The loss is larger than the local files showed, so recovering their newest vote is no longer enough. Also cancel any pending
-        // permission to vote.
+        // More data was lost than the local files showed, so it is no longer enough to catch up to the newest vote in those files. If the
+        // replica was about to regain its right to vote, cancel that too.
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
@@ -269,16 +274,16 @@ impl Admission {
         }
     }
 
-    /// Resets the tracking of lost data after this replica has joined another set, because the records of the previous set no longer
-    /// apply [V7-55].
+    /// Resets the tracking of lost data after this replica has joined another set, because the evidence gathered in the previous set no
+    /// longer applies [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
         }
     }
 
-    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it does not
-    /// wait for the log.
+    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it is sent without waiting for
+    /// pending log writes.
     pub(in crate::engine) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
         let Some(loss) = &mut self.loss else { return };
         loss.asked += 1;
@@ -286,7 +291,7 @@ impl Admission {
         out.send(cx, to, message);
     }
 
-    /// Returns the report of possible data loss for the reply to an inquiry, or `None` if the log is complete.
+    /// Describes this replica's possible data loss, for its reply to an `Inquiry` message. Returns `None` if the log is complete.
     pub(in crate::engine) fn doubt(&self, cx: &Context) -> Option<Doubt> {
         let has_history = match &self.loss {
             Some(loss) if loss.holds_all(cx) => return None,
@@ -296,7 +301,7 @@ impl Admission {
         Some(Doubt { run: cx.run, has_history })
     }
 
-    /// Notes the answer to an inquiry.
+    /// Records another member's answer to an `Inquiry`, which asks for that member's newest vote and promise.
     pub(in crate::engine) fn note_inquiry_answer(
         &mut self,
         cx: &Context,
@@ -318,8 +323,8 @@ impl Admission {
             Some(newest.position).filter(|vote| leads && vote.ballot == promised),
         );
         let known = loss.answers.get(&header.member).copied();
-        // Keep the first reply of a member with a complete log. If every reply raised the decree to reach, this replica might never catch
-        // up with a busy primary.
+        // If the member's log is complete, keep its first reply. The replies determine the decree that this replica must catch up to. If
+        // each reply raised that target, this replica might never catch up with a busy primary.
         if let Some(first) = loss.answers.get_mut(&header.member)
             && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
@@ -334,8 +339,9 @@ impl Admission {
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // The sender may have lost data too. As primary, it may have committed entries with an acknowledgement that this replica has
-            // forgotten. Earlier replies from other members may not include those entries, so query those members again.
+            // The sender may have lost data too. If it was primary, it may have committed entries by counting this replica's
+            // acknowledgement, and both may have lost those entries since. Earlier replies from other members may not include those
+            // entries, so query those members again.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -345,8 +351,8 @@ impl Admission {
         }
     }
 
-    /// Handles a member's status query. The query shows that the member is running, so this replica sends its inquiry
-    /// at once instead of waiting for the next round.
+    /// Handles a member's status query. The query shows that the member is running, so this replica asks at once for the member's newest
+    /// vote and promise (an `Inquiry`), instead of waiting for the next round of inquiries.
     pub(in crate::engine) fn note_query(
         &mut self,
         cx: &Context,
@@ -361,7 +367,7 @@ impl Admission {
         }
     }
 
-    /// Records the sender of a message, while this replica might still found a set.
+    /// Records who sent a message, and when. This is needed only while this replica might still become a founder of a new set.
     pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
@@ -383,7 +389,7 @@ impl Admission {
         }
     }
 
-    /// Forgets the answers so far, if the configuration has changed.
+    /// Discards the members' replies to earlier inquiries if the configuration has changed.
     pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
@@ -392,7 +398,8 @@ impl Admission {
             loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
             (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;
-            // Restart the listening time, except for a sole founder, which has been listening for other replicas since it started.
+            // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated time, because it has been
+            // listening since it started.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
@@ -406,8 +413,8 @@ impl Admission {
         }
     }
 
-    /// Checks whether this replica has recovered all data that it may have lost. When the check first succeeds, returns the kind of
-    /// evidence. Until then, logs what the replica is waiting for.
+    /// Checks whether this replica has recovered all data that it may have lost. When the check first succeeds, returns the reason why
+    /// voting is safe again. Until then, logs what the replica is waiting for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,

@@ -8,7 +8,7 @@
 //! | the member | or else | decided in |
 //! |---|---|---|
 //! | 1. owns the directory, whose small files fit the log | it fixes them or records a loss | storage: `takeover.rs`; node: `opening.rs` |
-//! | 2. has the identity of a set before it takes that set's records | it waits for listed members or an inviter | here: `identity/` |
+//! | 2. has the identity of a set before it takes that set's votes | it waits for listed members or an inviter | here: `identity/` |
 //! | 3. has the member list that it voted with, or a longer one | it waits for a later configuration | node: `opening.rs`, `identity.rs` |
 //! | 4. lacks nothing that it may have promised or accepted | it is *in doubt*, and only learns | here: `admission.rs` |
 //!
@@ -41,7 +41,7 @@
 //! | `progress.dat` | a lower bound of its log | nothing: an older value is still true |
 //! | `vouched` | an operator has vouched | the file is removed before the member votes, so it counts once |
 //! | `identity.dat` | its set, generation, list, founding and difference | the first message or record that depends on it |
-//! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: without them a check only misses |
+//! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: if lost, a check may miss a fault |
 //!
 //! Every read and every write of `identity.dat` checks these [invariants](crate::format::DirectoryRecord::broken_invariant). A file that
 //! breaks an invariant is damaged, and a replica that would write such a file fails an assertion.

@@ -38,7 +38,7 @@ pub struct Identity {
     pub member: MemberId,
     /// What the member knows about the identity of its set.
     pub claim: SetClaim,
-    /// When the identity of the set was settled, in seconds since 1970; 0 if it is not settled.
+    /// When the members agreed on the set's identity, in seconds since 1970. It is 0 if they have not agreed yet.
     pub settled_at: u64,
     /// The address that this member was last started with.
     pub ip: Ipv4Addr,
@@ -55,10 +55,10 @@ pub enum IdentityError {
     /// The file is not an identity file.
     #[error("not an identity file")]
     Magic,
-    /// A field does not decode, or the checksum is wrong.
+    /// A field cannot be decoded, or the checksum is wrong.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The file does not name a directory.
+    /// The file contains no directory id.
     #[error("it names no directory")]
     NoDirectory,
     /// The file [breaks an invariant](DirectoryRecord::broken_invariant).
@@ -86,7 +86,7 @@ impl Identity {
         Identity { directory, member, claim, settled_at: 0, ip, rsl_port, learn_port }
     }
 
-    /// The bytes of a file that holds only this identity.
+    /// Encodes an identity file that holds only this identity.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         seal(self.fields(IDENTITY))
@@ -137,17 +137,17 @@ pub struct MemberRecord {
     pub generation: u64,
     /// A committed decree that the member is known to have stored during `generation`.
     pub held: Decree,
-    /// The random id of the process that reported `held`. That process may have started with a shorter log and received the decree later,
-    /// which is not data loss.
+    /// The random id of the process that reported `held`. If this same process reports that it started with a shorter log, no data was
+    /// lost, because it received the decree after it started.
     pub incarnation: u64,
 }
 
-/// What the members of a set compare.
+/// The kinds of data that the members of a set compare in order to detect divergence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The requests that the members have executed.
     Requests = 0,
-    /// The answers of the members' applications.
+    /// The results that the members' applications have returned for the requests.
     Answers = 1,
     /// The states of the members' applications.
     State = 2,
@@ -189,7 +189,7 @@ pub struct DirectoryRecord {
     pub members: Vec<MemberRecord>,
     /// If the replica has diverged from a majority: the first and the last decree of the range in which that happened [V7-47].
     pub differs: Option<(Decree, Decree)>,
-    /// What differs: the requests, the answers or the state.
+    /// What has diverged from the majority, if `differs` is set: the requests, the answers or the state.
     pub differs_in: Subject,
     /// The configuration has non-voting members.
     pub has_non_voting: bool,
@@ -202,11 +202,11 @@ pub struct DirectoryRecord {
     /// [hash](crate::wire::ListHash::sum) of the member list, and the second is a bit mask over that list. Used only until this member
     /// first votes [V7-54].
     pub met: (u64, u64),
-    /// Whether the set's identity is provisional. It is if the set has had legacy members: the legacy library may then run on this
-    /// directory again, without updating this file [V7-48].
+    /// Whether the set's identity is provisional. This is the case if the set has had legacy members, because the legacy library may then
+    /// run on this directory again, without updating this file [V7-48].
     pub is_provisional: bool,
-    /// The fingerprint of the checkpoint, or 0 if there is none. `members` and the history hashes are valid only together with that
-    /// checkpoint. Used only if `is_provisional` is set.
+    /// The fingerprint of the checkpoint for which `members` and the history hashes are valid, or 0 if there is no checkpoint. Used only if
+    /// `is_provisional` is set.
     pub checkpoint: u64,
 }
 
@@ -230,7 +230,7 @@ impl From<Identity> for DirectoryRecord {
 }
 
 impl DirectoryRecord {
-    /// The directory's history and its ancestors, if the set has an identity.
+    /// Returns the identities of the directory's set and of the sets from which it has forked. Returns `None` if the set has no identity.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.identity.claim.settled.map(|set| Lineage { set, forks: self.forks.clone() })
@@ -344,12 +344,12 @@ impl DirectoryRecord {
     }
 }
 
-/// The identity of a set, and of the earlier sets from which its history has forked. A tool writes this in place of the identity file. The
-/// file has no directory id, so that any member may start on a copy of the directory. Earlier releases treat such a file as damaged, and
-/// replace it.
+/// The identity of a set, together with the identities of the earlier sets from which its history has forked. Tools write a `Lineage` in
+/// place of the regular identity file. Such a file has no directory id, so any member may start on a copy of the directory. Earlier
+/// releases treat the file as damaged and replace it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
-    /// The identity of the history.
+    /// The identity of the set.
     pub set: SetId,
     /// The points at which this history forked from earlier histories, oldest first.
     pub forks: Vec<Fork>,
@@ -360,7 +360,7 @@ impl Lineage {
     #[must_use]
     pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
         self.forks.push(Fork { parent: self.set, decree });
-        // If the end of the log was lost, `decree` may lie before earlier fork points. Lower those fork points to `decree`.
+        // If the end of the log was lost, previously recorded fork points may be higher than `decree`. Lower them to `decree`.
         self.forks.iter_mut().for_each(|fork| fork.decree = fork.decree.min(decree));
         Lineage { set, ..self }
     }
@@ -389,7 +389,7 @@ impl Lineage {
         seal(fields)
     }
 
-    /// Decodes the lineage from an identity file of any layout. `None` if the set has no identity yet.
+    /// Decodes a `Lineage` from an identity file in any version of the format. Returns `None` if the set has no identity yet.
     ///
     /// # Errors
     /// If the file is damaged.
@@ -400,7 +400,8 @@ impl Lineage {
     }
 }
 
-/// A placeholder for the directory id, which a [`Lineage`] lacks. It lets a lineage use the encoder and decoder of `DirectoryRecord`.
+/// A placeholder for the directory id. A [`Lineage`] has no directory id, but reuses the encoder and decoder of `DirectoryRecord`, which
+/// need one.
 const STAND_IN: [u8; 16] = [1; 16];
 
 fn put_member(member: MemberId, out: &mut BytesMut) {
@@ -413,7 +414,7 @@ fn seal(mut fields: BytesMut) -> Bytes {
     fields.freeze()
 }
 
-/// Verifies a file, and returns it without its checksum.
+/// Verifies the magic and the checksum of an identity file, and returns the contents without the checksum.
 fn unseal(bytes: &Bytes) -> Result<Bytes, IdentityError> {
     let mut reader = Reader::new(bytes);
     if reader.array::<8>("magic")? != *MAGIC {

@@ -1,4 +1,4 @@
-//! The files that record whether a member may vote. `engine/right_to_vote/mod.rs` has the whole rule.
+//! The files that record whether a member may vote. `engine/right_to_vote/mod.rs` describes all conditions for voting.
 
 mod identity;
 mod past;

@@ -8,7 +8,7 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
-/// A member's record of its participation in the set. It is kept apart from the logs, because they may be lost or replaced.
+/// A member's record of its participation in the set. It is stored separately, because the logs may be lost or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Past {
@@ -30,8 +30,8 @@ pub struct Past {
     /// True if the set has used pipelining, or was created by a tool. A set that is founded from this directory then resumes pipelining, if
     /// its settings allow that [V7-11].
     pub resumes_pipelining: bool,
-    /// The number of the highest ballot that this library has logged in the directory. `None` if pipelining is in use, because the legacy
-    /// library cannot run on such a directory [V7-48].
+    /// The number of the highest ballot that this library has logged in the directory. A higher ballot in the log shows that the legacy
+    /// library has run there since. `None` if pipelining is in use, because the legacy library cannot run on such a directory [V7-48].
     pub highest_ballot: Option<u32>,
     /// The feature bits that each other member announced last. [`features_of`](Self::features_of) looks a member up [V7-56].
     pub releases: Vec<u32>,
@@ -52,8 +52,9 @@ impl Past {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Updates this record from the newest log entry of a member that may vote. The member list is recorded only if `works` is true, which
-    /// means that the replica participates in elections. Returns whether the record has changed and must be stored.
+    /// Updates this `Past` from `newest`, the newest log entry of this member, which must have the right to vote. `works` says whether the
+    /// replica participates in elections, and the member list is recorded only if it does. Returns true if anything has changed and must be
+    /// persisted.
     pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
         let is_first_vote = has_voted && self.voted_in != configuration.number;
@@ -61,7 +62,8 @@ impl Past {
             self.voted_in = configuration.number;
             self.list.clear();
         }
-        // The members of configuration 1 are recorded even before the first vote, because this member may give promises before it votes.
+        // Store the member list of configuration 1 even before this member accepts its first log entry, because it may promise a ballot
+        // before then.
         let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
         if has_new_list {
             self.list = ListHash::entries(&configuration.members);
@@ -153,7 +155,7 @@ impl Past {
 impl DirectoryRecord {
     /// At startup, detects whether an operator has prepared the directory as the beginning of a new set. If so, records that fact and
     /// returns true. This has to be inferred: `ChangeReplicaSet` changes only the members in a checkpoint, and the legacy utility does not
-    /// know this file.
+    /// update the identity file.
     pub fn note_prepared(
         &mut self,
         newest: Position,

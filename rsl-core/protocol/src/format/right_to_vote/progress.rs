@@ -6,7 +6,7 @@ use crate::types::{Decree, Position, ProtocolVersion};
 use crate::wire::checksum;
 use crate::wire::codec::{Reader, put_ballot};
 
-/// The name of the file. Legacy replicas do not know it.
+/// The name of the progress file, which records how far the log has reached. Legacy replicas do not use this file.
 pub const PROGRESS_FILE: &str = "progress.dat";
 /// The empty file with which an operator lets a member vote although it may have lost data.
 pub const VOUCH_FILE: &str = "vouched";
@@ -19,7 +19,7 @@ const MAGIC: &[u8] = b"RSLPROG1";
 pub struct Progress {
     /// The number of the configuration when this progress was recorded.
     pub configuration: u32,
-    /// A committed decree that was stored in the log. If the log now ends before this decree, it is incomplete.
+    /// A committed decree that was stored in the log. If the log now ends before this decree, the log is incomplete.
     pub chosen: Decree,
     /// The decree in the name of the newest non-empty log file, if known.
     pub log: Option<Decree>,
@@ -41,11 +41,12 @@ impl Progress {
         Progress { newest: None, ..self }
     }
 
-    /// The size of the file. It is less than a sector, so that it can be overwritten in place.
+    /// The size of the file. The file is smaller than a sector, so that it can be overwritten in place.
     pub const SIZE: usize = 115;
 
-    /// The contents of the file: "RSLPROG1", configuration (4), chosen decree (8), flag and log name (1 + 8), flag, decree
-    /// and ballot of the newest vote (1 + 8 + 4 + 64), the flag of damage (1), and a checksum of everything before it.
+    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROG1"; `configuration` (4); `chosen` (8); a presence flag and
+    /// `log` (1 + 8); a presence flag and the decree and ballot of `newest` (1 + 8 + 4 + 64); `is_damaged` (1); and a checksum of all
+    /// preceding bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let newest = self.newest.unwrap_or_default();

@@ -24,7 +24,7 @@ pub enum PromiseError {
     /// The file is not a promise file.
     #[error("not a promise file")]
     Magic,
-    /// A field does not decode.
+    /// A field cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
 }
@@ -32,8 +32,9 @@ pub enum PromiseError {
 const MAGIC: &[u8] = b"RSLPROM1";
 
 impl Promise {
-    /// Returns a marker for `relearn` which means that any data in the directory may be lost. Every release that reads this file refuses to
-    /// vote while the marker is set. `configuration` is the configuration in which the loss was detected, or 0.
+    /// Returns a marker value for the `relearn` field, which means that any part of the directory's data may have been lost. Every release
+    /// that reads this file refuses to vote while the marker is set. `configuration` is the configuration in which the loss was detected,
+    /// or 0.
     #[must_use]
     pub const fn all_lost(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
@@ -71,8 +72,8 @@ impl Promise {
         Promise { promised: self.promised.max(other.promised), relearn }
     }
 
-    /// The contents of the file: "RSLPROM1", ballot (4 + 64), flag, decree (8), ballot (4 + 64), and a checksum
-    /// of everything before it.
+    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROM1"; the `promised` ballot (4 + 64); a presence flag, the
+    /// decree (8) and the ballot (4 + 64) of `relearn`; and a checksum of all preceding bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let put = |ballot, out: &mut BytesMut| {

@@ -5,44 +5,46 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// The maximum number of votes that begin within the duration of one vote.
+/// The maximum number of log entries that are proposed in the time that one entry takes to commit.
 const MOST_OVERLAPS: u32 = 128;
 
-/// Votes overlap if they take this many times longer than a write to the log.
+/// Several log entries may be in flight at once if committing an entry takes this many times as long as a log write.
 const NETWORK_BOUND_RATIO: u32 = 3;
 
-/// Votes are at least this many log writes apart. Each vote costs every member a sync, and a disk that is never idle cannot catch up after
-/// a stall.
+/// The minimum interval between log entries, as a multiple of the duration of a log write. Each entry costs every member a sync, and a disk
+/// that is never idle cannot catch up after a stall.
 const WRITES_APART: u32 = 2;
 
-/// What a primary has observed of its log and its votes.
+/// The primary's measurements of log write times and commit latencies, which determine the interval between log entries.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The usual duration of a write to the log.
     write: Duration,
-    /// The duration of a vote that waits in no queue.
+    /// The estimated commit latency of a log entry, without any queueing delay.
     quick_vote: Duration,
-    /// When the votes in flight began, the oldest first.
+    /// The start times of the log entries in flight, oldest first.
     in_flight: VecDeque<Instant>,
 }
 
 impl Pace {
     /// Records how long the log took to write a batch.
     pub(super) fn written(&mut self, took: Duration) {
-        // Cap each sample at twice the average. Otherwise one disk stall would make requests wait for the previous entry to commit.
+        // Cap each sample at twice the average. Otherwise a single disk stall would inflate the average so much that log entries would no
+        // longer overlap.
         self.write =
             if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
     }
 
-    /// Records that a vote begins.
+    /// Records that a new log entry has been proposed.
     pub(super) fn sent(&mut self, now: Instant) {
         self.in_flight.push_back(now);
     }
 
-    /// Records that a vote was chosen after the duration `vote`. All earlier votes are then chosen too.
+    /// Records that a log entry was committed, which implies that all earlier entries are committed too. `vote` is the entry's commit
+    /// latency.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
-        // Let the estimate rise only slowly. Overlapping votes on a busy disk take longer, and if that looked like a slow network, they
-        // would keep overlapping.
+        // Let the latency estimate rise only slowly. Overlapping entries take longer on a busy disk. If that delay were mistaken for a slow
+        // network, the entries would keep overlapping.
         self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
     }
@@ -52,7 +54,7 @@ impl Pace {
         self.in_flight.clear();
     }
 
-    /// Whether a vote mostly waits for the network.
+    /// Whether the commit latency of a log entry is dominated by the network.
     pub(super) fn is_network_bound(&self) -> bool {
         self.quick_vote > NETWORK_BOUND_RATIO * self.write
     }
@@ -67,13 +69,13 @@ impl Pace {
         (self.quick_vote / MOST_OVERLAPS).max(WRITES_APART * self.write)
     }
 
-    /// When the next vote may begin. `None` while the oldest vote is overdue: it waits in some queue, which further votes would only make
-    /// longer.
+    /// Returns when the next log entry may be proposed. Returns `None` while the oldest entry in flight is overdue. That entry is stuck in
+    /// some queue, and more entries would only lengthen the queue.
     pub(super) fn next_at(&self, now: Instant) -> Option<Instant> {
         let (Some(oldest), Some(newest)) = (self.in_flight.front(), self.in_flight.back()) else {
             return Some(now);
         };
-        // The margin grows with the vote's duration, because latency varies more on a slow network.
+        // Allow a margin above the usual commit latency. The margin grows with that latency, because a slow network also has more jitter.
         let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
         (now <= *oldest + usual).then(|| *newest + self.interval())
     }

@@ -28,15 +28,14 @@ struct Heard {
 /// The run numbers of the added members, as far as this replica knows them. A run number is a random id that a member draws at each start.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
-    /// The answers of the members that the next change adds.
+    /// The replies from the members that the next membership change will add.
     heard: BTreeMap<MemberId, Heard>,
     /// Maps each added member to the random id of its process. Only processes that started before the current configuration are listed.
     known: BTreeMap<MemberId, u64>,
 }
 
 impl Admission {
-    /// Takes the answer of a member that the next [`ChangeConfiguration`](crate::engine::Command::ChangeConfiguration)
-    /// lists.
+    /// Records the reply of a member that is listed in the next [`ChangeConfiguration`](crate::engine::Command::ChangeConfiguration).
     pub(in crate::engine) fn on_newcomer(
         &mut self,
         cx: &Context,
@@ -57,12 +56,14 @@ impl Admission {
             .filter(|(_, heard)| cx.role == Role::Primary && heard.term == Some(cx.term()))
     }
 
-    /// Returns true if the primary has proposed no vote since a new member replied. It must then propose one.
+    /// Returns true if the primary must propose a vote, because it has proposed none since an added member replied. Committing that vote
+    /// proves that the member's process started before the next configuration.
     pub(in crate::engine) fn needs_vote(&self, cx: &Context) -> bool {
         self.heard_in_this_term(cx).any(|(_, heard)| heard.newest == cx.accepted.decree())
     }
 
-    /// See [`Engine::introductions`](crate::engine::Engine::introductions).
+    /// Returns the messages that let added members vote in the next configuration. See
+    /// [`Engine::introductions`](crate::engine::Engine::introductions).
     pub(in crate::engine) fn introductions(&self, cx: &Context) -> Option<Vec<(MemberId, Message)>> {
         let header = Header {
             configuration: cx.configuration.number.saturating_add(1),
@@ -74,8 +75,8 @@ impl Admission {
         self.heard_in_this_term(cx).map(introduction).collect()
     }
 
-    /// Records a primary's confirmation that this process started before `configuration`. The confirmation is ignored unless `run` is this
-    /// process's random id.
+    /// Records a primary's confirmation that this process started before the configuration with the number `configuration` began. The
+    /// confirmation is ignored unless `run` is this process's random id.
     pub(in crate::engine) fn note_introduction(&mut self, cx: &Context, run: u64, configuration: u32) {
         if let Some(loss) = self.loss.as_mut().filter(|_| run == cx.run && configuration > 0) {
             loss.known_from.get_or_insert(configuration);

@@ -3,8 +3,8 @@
 //! | evidence | why nothing is missing |
 //! |---|---|
 //! | a primary knew this process before the configuration began | nobody voted in that configuration before the loss |
-//! | a primary has answered, and has then got two more decrees chosen | a majority without this member refuses all from before the loss |
-//! | all other voting members have answered, and every majority has a complete log | what was chosen, or still can be, is in an answer |
+//! | a primary has answered, and has then got two more decrees chosen | a majority without this member rejects all pre-loss proposals |
+//! | all other voting members have answered, and every majority has a complete log | the answers cover all that was or can be chosen |
 //! | nobody has a history | the set or the configuration is new |
 //! | an operator vouches | |
 
@@ -16,28 +16,28 @@ use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
-/// How long a replica listens for other replicas before it acts on their silence. The members of a set contact an absent member at shorter
-/// intervals.
+/// How long a replica listens for other replicas before it concludes that none is trying to reach it. The members of a running set try to
+/// contact an absent member more often than this.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The maximum time that one call of `listen` adds to the listening time. A longer gap between calls may mean that the process was
-/// suspended.
+/// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap between calls does not count in
+/// full, because the process may have been suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 
 /// Whether and how a set may be founded, given what the listed members have announced and what is recorded in the data directory [V7-54].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Founding {
-    /// No member has reported a history of accepted log entries.
+    /// A new set may be founded, because no member has reported that it has accepted log entries.
     #[default]
     Open,
-    /// The set is founded only after all founders have replied. This applies if no member reports log entries now, but a member did earlier
-    /// or an unresponsive founder is known to have been started.
+    /// The set is founded only after all founders have replied. This applies in two cases in which no member reports log entries now: a
+    /// member has reported some earlier, or an unresponsive founder is known to have been started.
     ByAll,
-    /// The new set starts from the prepared directory of this member. No member reports any history.
+    /// The new set starts from the given member's directory, which an operator has prepared. No member reports any history.
     From(MemberId),
-    /// A member has accepted log entries in this configuration.
+    /// The set has already been founded: a member has accepted log entries in this configuration.
     Over,
-    /// A member has another list of members.
+    /// A member has a different list of members than this replica.
     ListsDiffer,
 }
 
@@ -50,7 +50,7 @@ pub(in crate::engine) struct Circumstances {
     pub(in crate::engine) has_cached_votes: bool,
     /// True while this replica is fetching from another member.
     pub(in crate::engine) is_learning: bool,
-    /// How long a live primary may be silent.
+    /// The longest time that a healthy primary may go without sending a message.
     pub(in crate::engine) silence: Duration,
 }
 
@@ -81,20 +81,21 @@ impl Loss {
         }
     }
 
-    /// Returns true if the primary has committed two new decrees since it replied to this replica. The second decree is later than every
-    /// vote and Prepare from before the data loss. One decree is not enough, because an earlier primary may have proposed it.
+    /// Returns true if the primary has committed two new decrees since it replied to this replica. The second of these decrees is newer
+    /// than every vote and Prepare from before this replica lost data. One decree is not enough, because an earlier primary may have
+    /// proposed it.
     fn is_served(&self, cx: &Context) -> bool {
         self.primary
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
-    /// Returns true if a primary has replied recently. `is_served` will then probably become true soon, unless that primary lacks a
-    /// majority.
+    /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably soon commit the two new
+    /// decrees that `is_served` waits for.
     fn will_be_served(&self, cx: &Context) -> bool {
         self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
     }
 
-    /// Logs which decrees may be lost because the operator has vouched, as far as this replica knows.
+    /// Logs the decrees that, as far as this replica knows, may be lost because the operator has vouched.
     pub(super) fn report_given_up(&self, cx: &Context, window: &LogWindow) {
         let held = cx.accepted.decree();
         if self.is_short(cx) {
@@ -143,8 +144,8 @@ impl Loss {
     }
 
     /// Returns true if, as far as this replica knows, no member has accepted a vote since the initial state. That state is either the start
-    /// of a new configuration or a state prepared by an operator. An idle member's log may also end at a checkpoint, but such a member
-    /// reports its history explicitly.
+    /// of a new configuration or a state prepared by an operator. An idle member whose log ends at a checkpoint can look as if it were in
+    /// the initial state, but it reports explicitly that it has accepted votes.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -162,11 +163,12 @@ impl Loss {
     }
 
     /// Returns true if enough founders have replied to start the set. They must form a majority of the voters and a majority of all
-    /// members. If a founder has promised a ballot, that ballot's candidate must have replied with a complete log. A sole voter needs all
-    /// replies, because it commits alone and any other member may hold the only copy of an entry.
+    /// members. If a founder has promised a ballot, that ballot's candidate must have replied with a complete log. If this replica is the
+    /// only voting member, it needs replies from all members. It commits entries alone, so any other member may hold the only surviving
+    /// copy of an entry.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // A promise implies that there was a candidate. Unless that candidate's log is complete, it may have become primary and then lost
-        // its records.
+        // A promise implies that there was a candidate. Unless that candidate's log is complete, the candidate may have become primary and
+        // then lost its log entries.
         let is_sound =
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
@@ -204,7 +206,8 @@ impl Admission {
         }
     }
 
-    /// Decides whether this replica may vote again. Returns the kind of evidence if so, and otherwise the reason for waiting.
+    /// Decides whether this replica may vote again after a possible data loss. Returns the reason why voting is safe, or else the reason
+    /// why the replica must wait.
     pub(super) fn judge_loss(
         &self,
         cx: &Context,
@@ -285,7 +288,8 @@ impl Loss {
         if self.heard_of > cx.configuration.number || self.is_called_by_stranger(cx, circumstances.silence) {
             return Err(Wait::OtherSet);
         }
-        // A non-voting member may be the only one that still has the set's history, so its silence counts too.
+        // A non-voting member may be the only one that still has the set's history, so include non-voting members among those whose reply
+        // is missing.
         let silent: Vec<MemberId> = cx.peers.keys().copied().filter(is_silent).collect();
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),

@@ -1,4 +1,5 @@
-//! What a replica waits for before it may vote, if its directory may have lost data. The texts are for the operator.
+//! The conditions that a replica waits for before it may vote, if its directory may have lost data. Each condition has a description for
+//! the operator.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::types::{Decree, MemberId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
-    /// The replica is not a member of the configuration that it has reached.
+    /// The replica is not a member of the newest configuration that it has caught up to.
     Membership,
     /// The replica is catching up, or is waiting to hear from other members.
     Learning,
@@ -17,7 +18,7 @@ pub enum Wait {
         /// The founders that have not answered.
         silent: Vec<MemberId>,
     },
-    /// The replica would found a set, but a member of an existing set has contacted it.
+    /// The replica was about to found a new set, but a member of an existing set has contacted it.
     OtherSet,
     /// One of the listed members has a different list of members than this replica.
     OtherMembers,
@@ -26,7 +27,8 @@ pub enum Wait {
         /// The members that have not answered.
         silent: Vec<MemberId>,
     },
-    /// A majority may have lost data, so even the members with complete logs may lack committed entries.
+    /// Too few members have complete logs. A majority may have lost data, so even the members with complete logs may lack committed
+    /// entries.
     SoundMembers {
         /// The other members that may have lost data.
         lost: Vec<MemberId>,
@@ -36,7 +38,7 @@ pub enum Wait {
         /// The decree that the replica once held.
         decree: Decree,
     },
-    /// The newest vote changes the members, and is not decided yet.
+    /// The replica is waiting for its newest vote, a membership change, to be committed.
     Change,
 }
 
@@ -47,7 +49,7 @@ impl Wait {
         matches!(self, Wait::Membership | Wait::Learning)
     }
 
-    /// The entry of the runbook that says what to do.
+    /// Returns the runbook entry that tells the operator what to do about this wait.
     const fn entry(&self) -> &'static str {
         match self {
             Wait::Membership => "docs/RECOVERY.md#a-replica-is-not-a-member",

@@ -1,21 +1,19 @@
-//! How the members of a set agree on its identity: single-decree Paxos with the ballots of the engine. Its
-//! messages are the trailers of status messages [V7-26].
+//! How the members of a set agree on its identity: single-decree Paxos with the ballots of the engine. Its messages are the trailers of
+//! status messages [V7-26].
 //!
 //! The proposer is a primary, so a majority has promised its ballot. It proceeds as follows:
-//! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a
-//!    higher one.
-//! 2. It takes the proposal with the highest ballot, else an identity that a member names, else it draws a new one.
-//! 3. It accepts the proposal itself and announces it. A member accepts it if it has promised exactly that
-//!    ballot.
+//! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a higher one.
+//! 2. It takes the proposal with the highest ballot. If there is none, it takes an identity that a member reports. Failing that, it
+//!    generates a random identity.
+//! 3. It accepts the proposal itself and announces it. A member accepts the proposal if it has promised exactly the proposer's ballot.
 //! 4. When a majority has accepted, the identity is settled, and every other member adopts it.
 //!
-//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no
-//! request and no change until a majority has adopted the identity, so no request is acknowledged in a history without
-//! an identity. A member without a proposal remembers any proposal that it learns of, so that it can tell a new member.
+//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no request and no change
+//! until a majority has adopted the identity, so no request is acknowledged in a history without an identity. A member without a proposal
+//! remembers any proposal that it learns of, so that it can tell a new member.
 //!
-//! Legacy members accept no proposal and count for no majority. In a set with legacy members, requests do not wait for
-//! the identity. The proposer then waits for all members for a while, so that the identity survives a change of
-//! configuration.
+//! Legacy members accept no proposal and count for no majority. In a set with legacy members, requests do not wait for the identity. The
+//! proposer then waits for all members for a while, so that the identity survives a change of configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,19 +25,20 @@ use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal
 /// The pause after the first status query to the members. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long the proposer waits for members that do not answer, in a set with legacy members.
+/// How long the member that proposes the set's identity waits for members that do not answer, if the set has legacy members.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnnouncedClaim {
     pub(super) member: MemberId,
-    /// What the member knows about the identity; `None` if it announces nothing, like a legacy replica.
+    /// What the member knows about the set's identity. `None` if the member sends no identity information, as is the case for a legacy
+    /// member.
     pub(super) claim: Option<SetClaim>,
     pub(super) kind: Kind,
 }
 
-/// The message that carried the announcement.
+/// The kind of message in which a member announced what it knows about the set's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Query,
@@ -53,12 +52,12 @@ pub(super) enum Kind {
 struct Round {
     /// The primary's ballot.
     ballot: Ballot,
-    /// When the attempt started.
+    /// When this attempt to agree on the set's identity started.
     since: Instant,
-    /// This replica has accepted its own proposal.
+    /// Whether this replica has accepted its own proposal for the set's identity.
     proposed: bool,
-    /// The reply of each member that has promised `ballot`. A reply holds the member's accepted proposal, and is `None` for a legacy
-    /// member.
+    /// The reply of each member that has promised `ballot`. A reply holds the proposed set identity that the member has accepted, and is
+    /// `None` for a legacy member.
     answers: BTreeMap<MemberId, Option<SetClaim>>,
 }
 
@@ -67,7 +66,7 @@ struct Round {
 pub(super) struct Agreement {
     member: MemberId,
     prng: Prng,
-    /// What this replica knows about the identity, as it is stored.
+    /// This replica's persisted view of the set's identity.
     claim: SetClaim,
     /// The other members of the configuration, with their last announcements.
     members: BTreeMap<MemberId, Option<SetClaim>>,
@@ -75,15 +74,16 @@ pub(super) struct Agreement {
     non_voting: BTreeSet<MemberId>,
     /// The members whose last status message had no `Announcement`.
     legacy: BTreeSet<MemberId>,
-    /// The identity was settled before this replica started, or a majority has adopted it.
+    /// True if the set's identity was agreed before this replica started, or if a majority has adopted it.
     is_widely_known: bool,
-    /// This replica's attempt to get the set's identity agreed, if it is primary.
+    /// This replica's attempt to get the members to agree on the set's identity. Set only if this replica is primary.
     round: Option<Round>,
-    /// When to ask the members again.
+    /// When to send the next status query to the members.
     ask_at: Instant,
-    /// The pause that follows the status query at `ask_at`.
+    /// The time between the status query at `ask_at` and the next query.
     pause: Duration,
-    /// Set if the proposer must still be told that this replica has accepted a proposal or adopted the identity.
+    /// True if this replica has accepted a proposed set identity or adopted the agreed one, and has yet to tell the member that proposed
+    /// it.
     has_news: bool,
 }
 
@@ -126,13 +126,13 @@ impl Agreement {
                 round.since = now;
                 round.answers.clear();
             }
-            // Tell the others at once.
+            // Announce the newly stored state to the other members at once.
             self.ask_at = now;
             self.pause = FIRST_PAUSE;
         }
     }
 
-    /// Starts again in another configuration. The answers from the previous configuration no longer count.
+    /// Restarts the agreement on the set's identity in a new configuration. The answers from the previous configuration no longer count.
     pub(super) fn enter<'a>(&mut self, others: impl Iterator<Item = &'a Node> + Clone) {
         self.members =
             others.clone().map(|node| (node.id, self.members.get(&node.id).copied().flatten())).collect();
@@ -141,7 +141,7 @@ impl Agreement {
         self.round = None;
     }
 
-    /// Whether these other members and this replica are a majority of the voters.
+    /// Whether `others` and this replica together form a majority of the voters.
     fn is_majority<'a>(&self, others: impl Iterator<Item = &'a MemberId>) -> bool {
         let voters = others.filter(|member| !self.non_voting.contains(member)).count();
         2 * (voters + 1) > self.members.len() - self.non_voting.len() + 1
@@ -167,7 +167,8 @@ impl Agreement {
         self.members.contains_key(&member)
     }
 
-    /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns a `SetClaim` that has to be stored.
+    /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns this replica's new view of the set's
+    /// identity, if that view has to be stored.
     pub(super) fn hear(&mut self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
@@ -181,7 +182,7 @@ impl Agreement {
         }
         self.count_adopters();
         if let Some(round) = &mut self.round {
-            // A member that has accepted under a ballot has promised that ballot too.
+            // A member that has accepted a proposal with some ballot has implicitly promised that ballot too.
             let accepted = announced.claim.and_then(|claim| claim.proposal);
             let accepted = accepted.is_some_and(|theirs| theirs.accepted && theirs.ballot == round.ballot);
             let counts = match announced.kind {
@@ -198,7 +199,8 @@ impl Agreement {
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
-        // Fall back to the settled identity, because a member can adopt an identity without ever seeing the proposal.
+        // If the sender announces no proposal, use the agreed identity that it announces. A member can adopt an identity without ever
+        // seeing the proposal.
         let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
         let proposal = claim.proposal.or(settled)?;
         let known = self.claim.proposal;
@@ -213,8 +215,8 @@ impl Agreement {
         known.is_none().then_some(SetClaim { proposal: Some(heard_of), ..self.claim })
     }
 
-    /// Returns true if this replica can trust the identity `set`, which `member` reports as settled. A single report is not enough by
-    /// itself, because `member` could belong to another set.
+    /// Returns true if this replica can trust the identity `set`, which `member` reports as agreed by its set. A single report is not
+    /// enough by itself, because `member` could belong to another set.
     fn believes(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
         let accepted = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
         let claims = self.members.values().flatten();
@@ -227,12 +229,13 @@ impl Agreement {
         (self.proposes(view) && self.wants_answers()).then_some(self.ask_at)
     }
 
-    /// Whether this replica is a primary under its own ballot, and so the proposer.
+    /// Whether this replica proposes the set's identity. It does so while it is primary and its promised ballot is its own.
     fn proposes(&self, view: View) -> bool {
         view.leads() && view.promised.member == self.member
     }
 
-    /// Whether to ask the members: the identity is not settled, or a member that supports identities has not adopted it yet.
+    /// Whether to query the members about the set's identity. That is needed until the identity is agreed, and every member that supports
+    /// identities has adopted it.
     fn wants_answers(&self) -> bool {
         self.claim.settled.is_none()
             || self.is_awaited()
@@ -243,7 +246,8 @@ impl Agreement {
     pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
-            // Notify the proposer with a status query now, instead of waiting for its next query.
+            // If this replica has just accepted or adopted a set identity, send a status query that tells the proposing member so. That is
+            // faster than waiting for that member's next query.
             return std::mem::take(&mut self.has_news).then_some(Step::Ask);
         }
         if self.claim.settled.is_none() {
@@ -257,7 +261,8 @@ impl Agreement {
             }
         }
         if self.is_awaited() {
-            // Shorten a long pause between queries, because the last legacy member may have left meanwhile.
+            // Requests are waiting for the set's identity, so send the next query soon. A long pause may have been scheduled before the
+            // last legacy member left.
             self.ask_at = self.ask_at.min(now + FIRST_PAUSE);
         }
         if !self.wants_answers() || now < self.ask_at {
@@ -268,7 +273,7 @@ impl Agreement {
         Some(Step::Ask)
     }
 
-    /// Returns the `SetClaim` to persist, or `None` until enough members have replied.
+    /// Returns this replica's new view of the set's identity, which must be persisted. Returns `None` until enough members have replied.
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
         let proposed = self.claim.proposal.filter(|_| round.proposed);

@@ -1,8 +1,8 @@
-//! Which replica set this replica belongs to, and which other replicas may send messages to its engine.
+//! Tracks which set this replica belongs to, and decides which other replicas may send messages to its engine.
 //!
-//! This is a state machine beside the engine, also without clock, file or socket. The driver passes it every status
-//! message and invitation before the engine gets them, and asks it whether to admit any other message. The driver also
-//! attaches this replica's announcement to every message that can carry one, and performs each `Step`.
+//! This state machine runs beside the engine and, like the engine, uses no clock, file or socket. The driver passes it every status message
+//! and invitation (Join message) before the engine gets them, and asks it whether to admit any other message. The driver also attaches this
+//! replica's `Announcement` to every message that can carry one, and performs each `Step`.
 
 mod agreement;
 mod sender_filter;
@@ -22,10 +22,10 @@ use crate::engine::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink,
 use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, ListHash, Message, Refusal, Statement, Supplement, VotingStatus};
 
-/// The pause after a failed write of the identity file.
+/// How long to wait before retrying a failed write of the identity file.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 
-/// What this state machine needs to know about the engine.
+/// The part of the engine's state that the state machine for the set's identity needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     /// The engine's role.
@@ -44,7 +44,7 @@ impl View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Write this `SetClaim` to the identity file. Call [`SetIdentity::stored`] when it is on stable storage, or
-    /// [`SetIdentity::not_stored`] if that fails. No other step follows before that.
+    /// [`SetIdentity::not_stored`] if the write fails. No further step is returned until one of the two is called.
     Store(SetClaim),
     /// Send a StatusQuery to all peers.
     Ask,
@@ -80,17 +80,17 @@ pub struct SetIdentity {
     is_adrift: bool,
     /// True while this replica is still waiting for replies from the members in its list.
     is_asking_list: bool,
-    /// A `SetClaim` that the driver has to store before any other `Step`.
+    /// A new `SetClaim` (this replica's view of the set's identity) that the driver must persist before it performs any other `Step`.
     unstored: Option<SetClaim>,
-    /// The driver is storing a `SetClaim`.
+    /// True while the driver is storing this replica's view of the set's identity (`SetClaim`).
     storing: bool,
     /// After a failure to store a `SetClaim`, the earliest time for the next attempt.
     store_after: Instant,
 }
 
 impl SetIdentity {
-    /// Starts from the contents of the identity file, which `announcement` repeats. `seed` determines the new
-    /// identity if this replica proposes one.
+    /// Creates the identity state of `member`. `announcement` must reflect the contents of the identity file. `seed` determines the set's
+    /// new identity if this replica proposes one.
     #[must_use]
     pub fn new(member: MemberId, announcement: Announcement, seed: u64) -> SetIdentity {
         SetIdentity {
@@ -128,7 +128,7 @@ impl SetIdentity {
         self.agreement.claim().settled
     }
 
-    /// Whether a primary has to hold its requests, because a majority does not know the identity of the set yet.
+    /// Whether a primary has to hold back client requests, because a majority does not know the identity of the set yet.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.agreement.is_awaited()
@@ -161,13 +161,13 @@ impl SetIdentity {
     }
 
     /// Sets whether this replica is still waiting for replies from its configured members. While any of those replies is pending, it does
-    /// not adopt the set's identity from an unlisted [source](Self::is_source).
+    /// not adopt the set's identity from a [source](Self::is_source) that is not in its member list.
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
     /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted since. This replica must then
-    /// not fetch records from a member that has an identity.
+    /// not fetch log entries from a member that has an identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
@@ -180,16 +180,17 @@ impl SetIdentity {
         self.sender_filter.with_identity().filter(|_| self.is_adrift())
     }
 
-    /// Whether the set has no identity yet: every member has been heard, and no replica has announced one.
+    /// Whether the set has no identity yet. This is the case if this replica has heard from every member, and no replica has announced an
+    /// identity.
     #[must_use]
     pub fn is_set_nameless(&self) -> bool {
         self.sender_filter.with_identity().is_none()
             && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's. The sender must list this replica as a
-    /// member. In addition, the sender must be inviting this replica or founding a new set, or a majority of the configured members must
-    /// announce the same identity [V7-45].
+    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's set identity. The sender must list this
+    /// replica as a member. In addition, the sender must be inviting this replica or founding a new set, or a majority of the configured
+    /// members must announce the same identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
@@ -211,8 +212,8 @@ impl SetIdentity {
         }
     }
 
-    /// Returns true if `message` is an invitation that may come from the wrong set, and so must be ignored. Always false once this replica
-    /// has a set identity.
+    /// Returns true if `message` is an invitation (a Join message) that must be ignored because it may come from the wrong set. Always
+    /// false once this replica knows the identity of its set.
     #[must_use]
     pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
         let member = message.header().member;
@@ -223,9 +224,10 @@ impl SetIdentity {
             && !self.is_source(from, message)
     }
 
-    /// Returns true if this replica may adopt the set identity of `inviter`. The configured members take precedence, because another set
-    /// may still list this replica's id and address. An unlisted inviter is trusted only after the configured members have had time to
-    /// reply, and only if none of them claims this replica for a different set.
+    /// Returns true if this replica may adopt the set identity of `inviter`, the sender of a Join message. An invitation can come from
+    /// another set that still lists this replica's id and address. So an inviter outside this replica's member list is trusted only after
+    /// the listed members have had time to reply, and only if none of them reports that this replica belongs to a different set than the
+    /// inviter.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
         let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
         let objects = |known: &Caller| {
@@ -270,8 +272,8 @@ impl SetIdentity {
     #[must_use]
     pub fn founding(&self) -> Founding {
         let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
-        // Members of another set do not count, because a restored set is founded while members of the old set still
-        // run.
+        // Ignore members of another set. A set that is restored from a backup may be founded while members of the old set are still
+        // running.
         let stated = stated.filter(|known| self.is_known(known.member));
         if stated.clone().any(|known| known.contradicts(self.list())) {
             Founding::ListsDiffer
@@ -294,8 +296,9 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// Returns two bit masks of members, ordered by id. The first marks the members that this replica has heard from since it started. The
-    /// second marks the members that its peers have [met](Supplement::met), counting only peers with the same member list.
+    /// Returns two bit masks with one bit per member, in order of member id. The first marks the members that this replica has heard from
+    /// since it started. The second marks the members that its peers report having [met](Supplement::met). Only peers with the same member
+    /// list as this replica count.
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
@@ -329,13 +332,14 @@ impl SetIdentity {
         self.announcement.statement.as_ref().map(|own| (own.configuration, own.list))
     }
 
-    /// Whether this is another member of the configuration.
+    /// Whether `member` is one of the other members of the configuration.
     #[must_use]
     pub fn is_peer(&self, member: MemberId) -> bool {
         self.ports.contains_key(&member)
     }
 
-    /// What the process that sent a message as `member` has stated about itself. `None` if it announces nothing.
+    /// Returns what the sending process has announced about itself, for a message sent under the id `member`. Returns `None` if the process
+    /// has announced nothing.
     #[must_use]
     pub fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
         self.sender_filter.caller(from, member)
@@ -370,7 +374,7 @@ impl SetIdentity {
         self.agreement = Agreement::new(self.member, self.announcement.claim, self.announcement.incarnation);
     }
 
-    /// The engine works in this configuration from here on.
+    /// Records that the engine has switched to `configuration`.
     pub fn enter(&mut self, configuration: &Configuration) {
         let others = configuration.members.nodes.iter().filter(|node| node.id != self.member);
         self.configuration = configuration.number;
@@ -380,15 +384,14 @@ impl SetIdentity {
         self.sender_filter.enter(self.ports.keys().copied().collect());
     }
 
-    /// The member listens on another port than the configuration says, because its host name resolves to that
-    /// port.
+    /// Records that `member` listens on `rsl_port` instead of its configured port, because its host name resolves to `rsl_port`.
     pub fn moved(&mut self, member: MemberId, rsl_port: u16) {
         if let Some(port) = self.ports.get_mut(&member) {
             *port = rsl_port;
         }
     }
 
-    /// Takes the addresses to which the host names of the members resolve.
+    /// Records the addresses to which the host names of the members resolve.
     pub fn locate(&mut self, links: &[PeerLink]) {
         self.addresses.extend(links.iter().map(|link| (link.member, link.ip)));
     }
@@ -421,10 +424,10 @@ impl SetIdentity {
         }
     }
 
-    /// Like [`admits`](Self::admits).
+    /// Like [`admits`](Self::admits), but returns the reason for a refusal.
     ///
     /// # Errors
-    /// Why the sender is not the member that it names.
+    /// If the sender is not the member that it claims to be.
     pub fn check(
         &mut self,
         now: Instant,
@@ -435,7 +438,7 @@ impl SetIdentity {
     ) -> Result<(), Refusal> {
         let header = message.header();
         let (member, own) = (header.member, self.settled());
-        // A read index query or an inquiry has no member id, so the last announcement on its connection identifies the sender.
+        // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the connection identifies the sender.
         let asker = self
             .caller(from, member)
             .filter(|_| member.is_empty())
@@ -468,7 +471,8 @@ impl SetIdentity {
         };
         if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            // Ignore the promised ballot while this replica has no set identity, because the ballot's owner may have joined another set.
+            // Normally, this replica trusts the set identity that the owner of its promised ballot reports. Ignore that ballot while this
+            // replica belongs to no set, because the owner may have joined another set.
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
@@ -498,15 +502,15 @@ impl SetIdentity {
         self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
     }
 
-    /// The other members, each with the features that it announced last: 0 for a legacy member, and `None` for a member
-    /// that has not been heard.
+    /// Returns the other members, each with the feature bits that it announced last. The value is 0 for a legacy member, and `None` if this
+    /// replica has not heard from the member.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
         let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
         self.ports.keys().map(move |member| (*member, self.sender_filter.member(*member).map(features)))
     }
 
-    /// Whether a primary may begin to have several votes in flight: all other members are connected, and have announced that
-    /// they know version 7. `links` are the connections to them.
+    /// Whether a primary may start pipelining. All other members must be connected, and must have announced support for protocol version 7.
+    /// `links` are the connections to those members.
     #[must_use]
     pub fn may_pipeline(&self, links: &[PeerLink]) -> bool {
         // An announcement from a closed connection does not count, because the member may have returned to the legacy library since.
@@ -521,14 +525,13 @@ impl SetIdentity {
         self.sender_filter.is_known(member, self.settled())
     }
 
-    /// Whether `member` has announced the same set identity as this replica. Only such a member is a source for a state
-    /// on disk.
+    /// Whether `member` has announced the same set identity as this replica. A state on disk may be copied only from such a member.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
         self.sender_filter.member(member).flatten().is_some_and(|known| known.settled == self.settled())
     }
 
-    /// The latest time for the next call of [`step`](Self::step), even without a message.
+    /// The time by which [`step`](Self::step) must be called again, even if no message arrives.
     #[must_use]
     pub fn deadline(&self, view: View) -> Option<Instant> {
         let due = self.agreement.deadline(view).filter(|_| !self.storing);
@@ -548,15 +551,16 @@ impl SetIdentity {
     /// Records that `claim` is now on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        // Ignore `claim` if an identity was adopted during the write. The adopted identity was persisted later, and takes precedence.
+        // Ignore `claim` if this replica adopted a set identity while `claim` was being written. The adopted identity was persisted later,
+        // and takes precedence.
         if self.settled().is_none() {
             self.agreement.stored(now, claim);
             self.announcement.claim = claim;
         }
     }
 
-    /// Records that the `SetClaim` could not be stored. It has not been announced yet, so nothing is lost. A later call of `step` tries
-    /// again.
+    /// Records that this replica's new view of the set's identity (`SetClaim`) could not be stored. That view has not been announced yet,
+    /// so nothing is lost. A later call of `step` tries again.
     pub fn not_stored(&mut self, now: Instant) {
         self.storing = false;
         self.store_after = now + STORE_PAUSE;

@@ -28,10 +28,10 @@ pub enum IdentityAlert {
         /// The identity of this replica's set.
         own: SetId,
     },
-    /// This replica's directory belongs to another set than the directories of its peers. This alert is never raised: a replica cannot tell
-    /// whether it or its peers have the wrong directory, so it reports [`OtherSet`](Self::OtherSet).
+    /// This replica's directory belongs to a different set than the directories of its peers. This alert is never raised: a replica cannot
+    /// tell whether it or its peers have the wrong directory, so it reports [`OtherSet`](Self::OtherSet).
     Outsider {
-        /// A member that participates.
+        /// An active member of the other set.
         member: MemberId,
         /// The identity of the sender's set.
         theirs: SetId,
@@ -48,7 +48,7 @@ pub enum IdentityAlert {
         /// The port in the configuration.
         configured: u16,
     },
-    /// A peer has other members in the same configuration.
+    /// A peer has the same configuration number as this replica, but a different list of members.
     OtherMembers {
         /// The member that the sender claims to be.
         member: MemberId,
@@ -102,7 +102,8 @@ pub struct Caller {
     pub settled: Option<SetId>,
     /// The identity of the process's directory.
     pub directory: DirectoryId,
-    /// Whether the member may vote, and the generation of its data directory. Early releases do not announce this.
+    /// Whether the member may vote, and the generation of its data directory (a counter that exposes stale copies). Early releases do not
+    /// announce this.
     pub voting_status: Option<VotingStatus>,
     /// The part of the announcement that releases before 1.2.0 do not send.
     pub supplement: Option<Supplement>,
@@ -118,7 +119,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// What an announcement says about its sender.
+    /// Extracts the information about the sender from an `Announcement`.
     #[must_use]
     pub fn of(member: MemberId, word: &Announcement) -> Caller {
         let statement = word.statement.as_ref();
@@ -157,7 +158,7 @@ impl Caller {
     }
 }
 
-/// The values that a sender's announcement has to match.
+/// The set identity, member list and address that a sender is expected to announce.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
@@ -166,30 +167,32 @@ pub(super) struct Expected {
     pub(super) address: Option<SocketAddrV4>,
 }
 
-/// The filter between the network and the engine.
+/// Checks the identity of each message's sender before the message reaches the engine.
 #[derive(Debug, Default)]
 pub(super) struct SenderFilter {
     pub(super) limits: Limits,
     /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
-    /// The process on each open connection; `None` if it announces nothing, like a legacy replica.
+    /// The remote process on each open connection. `None` if the process sends no identity information, as is the case for a legacy
+    /// replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
     /// The member id and set identity from the last closed connection that announced an identity. They are kept as evidence that the set
     /// has an identity.
     former_caller: Option<(MemberId, SetId)>,
-    /// The last process that sent messages as each member. It is used for connections on which no status message has arrived.
+    /// For each member id, the last process that sent messages under that id. This is the fallback for connections on which no status
+    /// message has arrived.
     members: BTreeMap<MemberId, Option<Caller>>,
-    /// The process that answers at the configured address of each member.
+    /// For each member, the random id of the process that answers at the member's configured address.
     reached: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
-    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and suppresses
-    /// equal alerts.
+    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and suppresses repeats of that
+    /// alert.
     alerted: BTreeMap<(MemberId, u8), Instant>,
 }
 
 impl SenderFilter {
-    /// Enters another configuration, and forgets the replicas that are not its members.
+    /// Switches to a configuration whose other members are `peers`, and forgets all replicas outside that configuration.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.reached.retain(|member, _| peers.contains(member));
@@ -206,7 +209,7 @@ impl SenderFilter {
         self.connections.keys().copied()
     }
 
-    /// Remembers the announcement of a status message or an invitation.
+    /// Remembers the `Announcement` that came with a status message or an invitation (a Join message).
     pub(super) fn hear(
         &mut self,
         from: &Origin,
@@ -237,8 +240,8 @@ impl SenderFilter {
         }
     }
 
-    /// Returns true if the sending process listens at the member's configured address. To support port mapping, it is enough that the same
-    /// process has replied at that address.
+    /// Returns true if the sending process listens at the member's configured address. Port mapping can make a process announce a different
+    /// port, so this also returns true if the process has replied at the configured address.
     fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
         let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
         from.direction == Direction::Outbound
@@ -274,7 +277,7 @@ impl SenderFilter {
         self.members.get(&member).map(Option::as_ref)
     }
 
-    /// Checks whether the engine may get a message of `member`. Fails with the reason if not.
+    /// Checks whether a message from `member` may be passed to the engine. If not, returns the reason as an error.
     pub(super) fn check(
         &mut self,
         now: Instant,
@@ -301,12 +304,12 @@ impl SenderFilter {
         Err(refusal)
     }
 
-    /// Whether this process answers at the configured address of the member.
+    /// Whether the process with the random id `incarnation` answers at the configured address of `member`.
     pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
         self.reached.get(&member) == Some(&incarnation)
     }
 
-    /// Whether nothing indicates that the member belongs to another set.
+    /// Returns true unless there is evidence that `member` belongs to another set.
     pub(super) fn is_known(&self, member: MemberId, own: Option<SetId>) -> bool {
         let settled = self.members.get(&member).copied().flatten().and_then(|known| known.settled);
         own.is_none() || settled.is_none() || settled == own
@@ -322,7 +325,7 @@ impl SenderFilter {
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
         let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
         let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
-        // An anonymous query names no member, so it raises no alert. The sender's other messages do.
+        // Raise no alert for an anonymous query, because it has no member id. The sender's other messages will raise the alert.
         if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
