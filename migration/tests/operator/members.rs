@@ -309,7 +309,6 @@ fn a_member_that_was_never_heard_may_be_a_legacy_member() {
     fs::create_dir(&place).unwrap();
     let settings = HostSettings {
         member: Member::on_loopback("104", port[0].first()),
-        members: Vec::new(),
         dir: place.join("data"),
         log_dir: place,
         control_port: port[1].first(),
