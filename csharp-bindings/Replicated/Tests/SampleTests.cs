@@ -23,7 +23,11 @@ static class SampleTests
         { WorkingDirectory = place.Path, RedirectStandardOutput = true })!;
         Process[] processes = [.. ports.Select(Start)];
         Task<string>[] logs = [.. processes.Select(process => process.StandardOutput.ReadToEndAsync())];
-        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(40) };
+        // By default the client sends its body after a second, and then misses the refusal of a slow server.
+        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false, Expect100ContinueTimeout = Timeout.InfiniteTimeSpan })
+        {
+            Timeout = TimeSpan.FromSeconds(40),
+        };
         string Url(int id, string path = "keys/colour") => $"http://127.0.0.1:{ports[id]}/{path}";
         Task Healthy(int id) => Until(() =>
             client.GetStringAsync(Url(id, "readyz")).ContinueWith(got => got.IsCompletedSuccessfully).Result);
