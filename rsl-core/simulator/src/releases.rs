@@ -236,13 +236,7 @@ impl World<'_> {
                     && self.is_older_and_sound(*older)
                     && self.nodes[*primary].admits_requests()
             };
-            // A store that a rolled back member has copied is spoiled without the mark of a newer build.
-            let is_unmarked = self.plan.service.stores_state
-                && self.release.rolled_back_at > Decree::ZERO
-                && self.counts.copied > 0;
-            if let Some(((_, older), _)) =
-                self.release.heard_since.iter().find(is_ignored).filter(|_| !is_unmarked)
-            {
+            if let Some(((_, older), _)) = self.release.heard_since.iter().find(is_ignored) {
                 return Err(Violation::new(
                     "V7-58",
                     format!("{record:?} outvotes the older build of node {older}"),

@@ -86,7 +86,7 @@ impl World<'_> {
                 } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
                     known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
                 }
-                executor.load_state(&mut file);
+                executor.load_state(&mut file, position);
                 true
             });
             if is_loaded {
@@ -157,7 +157,7 @@ impl World<'_> {
         let Some((_, left)) = sending else {
             let bytes = self.state_of(Some(source), end, watch)?;
             match split_answer(bytes.clone()) {
-                Some((Answer::State(..), _)) => {}
+                Some((Answer::State(..) | Answer::RolledBackState(..), _)) => {}
                 Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
                     self.note_silence(source, SPARES_PRIMARY);
                     return Some(bytes);

@@ -83,6 +83,8 @@ pub struct CopyPosition {
     /// The source's promised ballot. Everything that the source has executed was committed under this ballot or a lower one. `None` if the
     /// source runs an earlier release, or may have lost its promise.
     promised: Option<Ballot>,
+    /// The version of a newer build that changed the source's store before a rollback, or 0.
+    applied_by: u32,
 }
 
 impl CopyPosition {
@@ -93,7 +95,7 @@ impl CopyPosition {
     /// rule avoids a deadlock: the set may be unable to commit until this replica has a state.
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
-        let CopyPosition { decree, promised } = self;
+        let CopyPosition { decree, promised, .. } = self;
         let (progress, newest) = (&state.progress, *state.stored.accepted.lock());
         let is_final =
             progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
@@ -190,9 +192,6 @@ impl<'a> Executor<'a> {
             Request::CopyWithin { set, .. } if *self.state.set_identity.lock() != Some(*set) => {
                 "it belongs to another set"
             }
-            _ if self.state.service.withholds_state.load(Ordering::Relaxed) => {
-                "its store has not matched a digest since a newer build changed it"
-            }
             _ => return None,
         };
         Some(Answer::Failed(why.to_owned()))
@@ -208,7 +207,12 @@ impl<'a> Executor<'a> {
         match self.whole_state(recipient) {
             Ok(WholeState { decree, configuration, write }) => {
                 tracing::info!(%decree, "the application's state is sent");
-                send(Answer::State(decree, configuration.number, (*configuration.members).clone()))?;
+                let (number, members) = (configuration.number, (*configuration.members).clone());
+                let withdrawn = self.state.service.applied.lock().agreement.withdrawn_build();
+                send(match withdrawn.filter(|_| recipient != Recipient::Backup) {
+                    Some(version) => Answer::RolledBackState(decree, number, members, version),
+                    None => Answer::State(decree, number, members),
+                })?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
                 // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have closed the connection.
@@ -246,8 +250,12 @@ impl<'a> Executor<'a> {
         watch: &Watch,
         files: &'f Files,
     ) -> io::Result<(TemporaryCheckpoint<'f>, CopyPosition)> {
-        match watch.receive_answer(stream)? {
-            Answer::State(decree, number, members) if decree >= self.needed_decree() => {
+        let answer = watch.receive_answer(stream)?;
+        let applied_by = if let Answer::RolledBackState(.., version) = answer { version } else { 0 };
+        match answer {
+            Answer::State(decree, number, members) | Answer::RolledBackState(decree, number, members, _)
+                if decree >= self.needed_decree() =>
+            {
                 let configuration = Configuration { number, initial_decree: decree, members: members.into() };
                 let mut file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
@@ -263,7 +271,7 @@ impl<'a> Executor<'a> {
                     }
                     files.read_once(&mut file)?;
                 }
-                Ok((file, CopyPosition { decree, promised: receive_ballot(stream, watch) }))
+                Ok((file, CopyPosition { decree, promised: receive_ballot(stream, watch), applied_by }))
             }
             Answer::Failed(why) => Err(io::Error::other(why)),
             other => Err(io::Error::other(format!("unexpected answer {other:?}"))),
@@ -271,9 +279,10 @@ impl<'a> Executor<'a> {
     }
 
     /// Makes the application load the copy. The replica stops if the load fails.
-    pub fn load_state(&self, copy: &mut TemporaryCheckpoint<'_>) {
+    pub fn load_state(&self, copy: &mut TemporaryCheckpoint<'_>, position: CopyPosition) {
         let (decree, path) = (copy.reader.header().executed, copy.path().to_owned());
         let lock = self.state.callbacks.exclusive();
+        self.state.service.copy_applied_by.store(position.applied_by, Ordering::Relaxed);
         if !self.host.load(Some((&mut copy.reader, &path))) || copy.reader.has_failed() {
             return self.fail("it cannot load the state of another member".to_owned());
         }
@@ -315,7 +324,8 @@ mod tests {
         let ballot = |id| Ballot::new(id, MemberId::from_number(1));
         *state.stored.accepted.lock() = Position::new(Decree(9), ballot(2));
         let step = |decree, promised: Option<u32>, seconds| {
-            let position = CopyPosition { decree: Decree(decree), promised: promised.map(ballot) };
+            let position =
+                CopyPosition { decree: Decree(decree), promised: promised.map(ballot), applied_by: 0 };
             position.next_step(&state, Duration::from_secs(seconds))
         };
         assert_eq!([step(9, Some(2), 0), step(1, None, 0)], [CopyStep::Load; 2]);

@@ -1,6 +1,7 @@
 //! The replicated state: an application in memory or on disk, together with its time, its `Rules` and its log position.
 
 use std::io::{self, Read};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -195,6 +196,7 @@ impl<A: Application> State<A> {
             from.finish(loaded)?;
             if let Some(store) = application.as_store() {
                 notebook.rewrite();
+                notebook.verdict.applied_by = service.copy_applied_by.load(Ordering::Relaxed);
                 store.sync(notebook.notes(position, self.time, &self.rules, &clients))?;
             }
         }

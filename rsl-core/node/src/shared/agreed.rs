@@ -177,6 +177,11 @@ impl Agreement {
         self.objection.is_some()
     }
 
+    /// The version of a newer build that changed this state before a rollback, unless the state has matched a digest since.
+    pub(crate) fn withdrawn_build(&self) -> Option<u32> {
+        self.kind.filter(|kind| self.applied_by > kind.version).map(|_| self.applied_by)
+    }
+
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let record = self.contradicted.filter(|_| !self.is_chosen)?;
         // A mismatch with an older build's digest does not stop a newer build. If this build is not newer, the mismatch comes from a newer

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -161,9 +161,9 @@ pub struct ServiceState {
     readable_through: AtomicU64,
     /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
     pub(crate) saves_itself: AtomicBool,
-    /// A newer build has changed this store since it last matched a digest, and another voter can supply a state instead. A copy would
-    /// pass for the work of the earlier build, and could outvote that voter [V7-63].
-    pub(crate) withholds_state: AtomicBool,
+    /// The version of a newer build that changed the state that was last copied from another member, or 0. The store records it with the
+    /// copy. Otherwise the copy would pass for the work of this build, and could outvote a member that was never upgraded [V7-63].
+    pub(crate) copy_applied_by: AtomicU32,
     /// The error from saving or verifying this member's last checkpoint.
     pub(crate) failed_save: Mutex<Option<String>>,
     /// Set if saving has failed at every peer from which the primary could copy a checkpoint.

@@ -136,6 +136,9 @@ pub enum Answer {
     /// Announces a copy of the state as of this decree. The state follows this answer in chunks, each with a length and a checksum. The
     /// other two fields are the state's configuration number and members.
     State(Decree, u32, MemberSet),
+    /// Like [`State`](Answer::State), for a store that a newer build changed before a rollback. The last field is the version of that
+    /// build. It is appended to the encoding of `State`, so earlier releases ignore it.
+    RolledBackState(Decree, u32, MemberSet, u32),
     /// The answer to [`Request::Findings`].
     Findings(Box<Findings>),
     /// The answer to [`Request::Wanted`].
@@ -457,10 +460,15 @@ impl Answer {
                 put_text(why, out);
                 Ok(())
             }),
-            Answer::State(decree, configuration, members) => frame(6, |out| {
+            Answer::State(decree, configuration, members)
+            | Answer::RolledBackState(decree, configuration, members, _) => frame(6, |out| {
                 out.put_u64_le(decree.0);
                 out.put_u32_le(*configuration);
-                encode_member_set(members, LAYOUT, CookieLimit::OwnLog, out)
+                encode_member_set(members, LAYOUT, CookieLimit::OwnLog, out)?;
+                if let Answer::RolledBackState(.., version) = self {
+                    out.put_u32_le(*version);
+                }
+                Ok(())
             }),
             Answer::Findings(findings) => frame(7, |out| {
                 findings.put(out);
@@ -488,11 +496,14 @@ impl Answer {
             3 => Answer::NotPrimary,
             4 => Answer::Failed(text(&mut reader)?),
             5 => Answer::File(reader.u64("length")?),
-            6 => Answer::State(
-                Decree(reader.u64("decree")?),
-                reader.u32("configuration")?,
-                reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
-            ),
+            6 => {
+                let (decree, configuration) = (Decree(reader.u64("decree")?), reader.u32("configuration")?);
+                let members = reader.member_set(LAYOUT, CookieLimit::OwnLog)?;
+                match reader.u32("version") {
+                    Ok(version) => Answer::RolledBackState(decree, configuration, members, version),
+                    Err(_) => Answer::State(decree, configuration, members),
+                }
+            }
             7 => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
             8 => Answer::Wanted(Box::new(Field::read(&mut reader)?)),
             9 => Answer::Waits(Field::read(&mut reader)?),

@@ -45,7 +45,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
                     let arrived = shared.clock.now();
                     while executor.wants_state() {
                         match position.next_step(shared, shared.clock.now().since(arrived)) {
-                            CopyStep::Load => return executor.load_state(&mut copy),
+                            CopyStep::Load => return executor.load_state(&mut copy, position),
                             CopyStep::Wait => thread::sleep(LOG_POLL_INTERVAL),
                             CopyStep::Discard => break,
                         }

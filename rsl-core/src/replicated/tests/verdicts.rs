@@ -10,7 +10,7 @@ use super::*;
 use crate::net::tls::fixture::Place;
 use crate::node::Order;
 use crate::replica::shared::LoopMessage;
-use crate::wire::admin::{self, Findings};
+use crate::wire::admin::Findings;
 
 /// The command that a build may get wrong.
 const RARE: u64 = 13;
@@ -374,12 +374,8 @@ async fn an_upgraded_store_is_ready_only_when_it_has_matched_a_digest() {
 
 /// [V7-63]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_was_rolled_back_is_copied_only_if_it_is_checked_or_the_only_source() {
-    let is_withheld = |rollout: &Stores| {
-        let (member, request) = (rollout.set.member(1), admin::Request::State(crate::types::Decree::ZERO));
-        let shared = member.0.replica.run();
-        shared.executor(&*member.0.machine).refuse_member(&request).is_some()
-    };
+async fn the_copy_of_a_store_that_was_rolled_back_counts_as_the_work_of_the_newer_build() {
+    let build = |rollout: &Stores| Some(findings(rollout.set.member(0)).service?.state?.applied_by);
     let mut rollout = stores(4).await;
     rollout.install(1, SLOW).await;
     rollout.until_ready(&[0, 1, 2, 3]).await;
@@ -389,15 +385,16 @@ async fn a_store_that_was_rolled_back_is_copied_only_if_it_is_checked_or_the_onl
     // Two of four members agree on no digest.
     rollout.set.stop(2).await;
     rollout.install(1, OLD).await;
-    until(|| is_withheld(&rollout)).await;
-    rollout.set.stop(0).await;
-    until(|| !is_withheld(&rollout)).await;
+    assert_eq!(build(&rollout), Some(OLD.version));
+    let take = |done| LoopMessage::Order(Order::TakeState(crate::types::MemberId::from_number(2)), done);
+    until(|| rollout.set.member(0).0.replica.ask(take).unwrap().is_ok()).await;
+    until(|| build(&rollout) == Some(NEW.version) && !findings(rollout.set.member(0)).is_under_repair).await;
     rollout.install(0, OLD).await;
-    until(|| is_withheld(&rollout)).await;
+    assert_eq!(build(&rollout), Some(NEW.version));
     for member in [2, 3] {
         rollout.install(member, OLD).await;
     }
-    until(|| !is_withheld(&rollout)).await;
+    until(|| build(&rollout) == Some(OLD.version)).await;
 }
 
 /// [V7-58]

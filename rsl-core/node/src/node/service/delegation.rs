@@ -64,7 +64,7 @@ fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize
 
 impl Service {
     /// The reports of the other voters that have a sound state, and run the same build as this member.
-    pub(super) fn delegates(&self, cx: &Context) -> Vec<&ServiceReport> {
+    fn delegates(&self, cx: &Context) -> Vec<&ServiceReport> {
         let is_able = |report: &&ServiceReport| {
             report.digest_took.is_some()
                 && digest_kind(report) == cx.state.service.digest_kind()

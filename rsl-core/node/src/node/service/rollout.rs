@@ -39,11 +39,6 @@ impl Service {
         if mem::replace(&mut self.rollout.saves_itself, saves_itself) != saves_itself {
             cx.events.insert(0, Event::SavesItself(saves_itself));
         }
-        let applied = cx.state.service.applied.lock();
-        let is_rolled_back = applied.agreement.applied_by > own && applied.reproduced().is_some();
-        drop(applied);
-        let withholds_state = is_rolled_back && !self.delegates(cx).is_empty();
-        cx.state.service.withholds_state.store(withholds_state, Ordering::Relaxed);
     }
 
     /// Returns whether this replica may try to load the state of `member`. It may not if that member is known to run a build that is newer

@@ -24,6 +24,16 @@ fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
     }
 }
 
+/// [V7-63]
+#[test]
+fn the_build_of_a_rolled_back_store_follows_the_fields_of_a_state() {
+    let plain = Answer::State(Decree(9), 3, MemberSet::default());
+    let marked = Answer::RolledBackState(Decree(9), 3, MemberSet::default(), 2);
+    let bytes = [&plain, &marked].map(|answer| answer.encode().unwrap());
+    assert_eq!(bytes[1][HEAD..], [&bytes[0][HEAD..], &[2, 0, 0, 0]].concat());
+    assert_eq!(bytes.each_ref().map(Answer::decode), [Ok(plain), Ok(marked)]);
+}
+
 /// [V7-45]
 #[test]
 fn the_identity_of_the_set_follows_the_fields_of_a_copy() {
