@@ -311,7 +311,7 @@ impl ExecutionOrder {
             return Due::Notifications;
         }
         // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint decision may depend on a callback
-        // that is queued behind the notification.
+        // that is queued after the notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
@@ -509,7 +509,7 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::Execute { vote, tokens, change, since });
     }
 
-    /// Queues the notification that this replica has become primary. It goes ahead of the waiting decrees, but behind the jobs that end
+    /// Queues the notification that this replica has become primary. It goes before the waiting decrees, but after the jobs that end
     /// this replica's previous term as primary.
     fn promoted(&mut self) {
         self.hold = false;
