@@ -52,8 +52,6 @@ pub(super) struct Wishes {
     /// The member lists of the engine's current configuration. The executed configuration may lag far behind while a checkpoint is being
     /// saved.
     lists: Lists,
-    /// The time at which the engine entered its current configuration.
-    entered_at: Instant,
     open: Vec<Open>,
     notes: Notes,
     leading: Leading,
@@ -154,9 +152,8 @@ impl Wishes {
     pub(super) fn new(own: MemberId, configuration: &Configuration, random: u64, now: Instant) -> Wishes {
         Wishes {
             lists: Lists::of(configuration),
-            entered_at: now,
             open: Vec::new(),
-            notes: Notes::new(own, random),
+            notes: Notes::new(own, configuration.number, random, now),
             leading: Leading::default(),
             poll_at: None,
             blank: BTreeSet::new(),
@@ -186,8 +183,9 @@ impl Wishes {
         let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
         self.plain_from = ends_ours.or(self.plain_from).filter(|_| is_plain(&lists));
         self.last_plain_from = self.plain_from.or(self.last_plain_from);
-        (self.lists, self.entered_at, self.poll_at) = (lists, now, Some(now));
-        self.notes.enter(&configuration.members);
+        self.lists = lists;
+        self.poll_at = Some(now);
+        self.notes.enter(now, configuration);
         self.blank.retain(|member| configuration.members.contains(*member));
     }
 
@@ -285,7 +283,7 @@ impl Wishes {
             }
         }
         if let Some(obstacle) =
-            note.obstacle.as_ref().filter(|_| lists.has_wish && now.since(self.entered_at) >= ALERT_DELAY)
+            note.obstacle.as_ref().filter(|_| lists.has_wish && now.since(notes.entered_at) >= ALERT_DELAY)
         {
             cx.reports.tell_unfinished_change(now, obstacle);
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::Status;
-use crate::types::{Decree, Instant, MemberId, MemberSet};
+use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::{Echo, MemberNote};
 
 /// How long a received `MemberNote` stays valid.
@@ -30,19 +30,25 @@ pub(super) struct Notes {
     pub(super) round: u64,
     /// The last `MemberNote` of each member, including this member, and when it arrived.
     last: BTreeMap<MemberId, (Instant, MemberNote)>,
+    /// The number of the engine's current configuration.
+    configuration: u32,
+    /// The time at which the engine entered its current configuration.
+    pub(super) entered_at: Instant,
 }
 
 impl Notes {
-    pub(super) const fn new(own: MemberId, random: u64) -> Notes {
-        Notes { own, round: random >> 1, last: BTreeMap::new() }
+    pub(super) const fn new(own: MemberId, configuration: u32, random: u64, now: Instant) -> Notes {
+        Notes { own, round: random >> 1, last: BTreeMap::new(), configuration, entered_at: now }
     }
 
     pub(super) fn take(&mut self, now: Instant, member: MemberId, note: MemberNote) {
         self.last.insert(member, (now, note));
     }
 
-    pub(super) fn enter(&mut self, members: &MemberSet) {
-        self.last.retain(|member, _| members.contains(*member));
+    pub(super) fn enter(&mut self, now: Instant, configuration: &Configuration) {
+        self.configuration = configuration.number;
+        self.entered_at = now;
+        self.last.retain(|member, _| configuration.members.contains(*member));
     }
 
     pub(super) fn fresh(&self, now: Instant) -> impl Iterator<Item = (MemberId, &MemberNote)> {
@@ -58,8 +64,14 @@ impl Notes {
 
     /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is 0 if the member's release
     /// sends none.
+    ///
+    /// A message counts only if it was sent and received in the current configuration. An earlier message may have used an address that
+    /// has since changed, so it does not show that the two members still reach each other.
     pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
-        self.fresh(now)
+        self.last
+            .iter()
+            .filter(|(_, (at, _))| *at > self.entered_at)
+            .filter_map(|(member, _)| Some((*member, self.of(now, *member, self.configuration)?)))
             .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
             .collect()
     }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use super::Wishes;
 use super::judge::{Lists, Misfit, is_same_place};
 use super::step::{Facts, Step, needs_known_releases, next_step};
-use crate::types::{Configuration, Decree, MemberId, MemberSet, Node};
-use crate::wire::Obstacle;
+use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::admin::{Edit, MAX_LISTED};
+use crate::wire::{MemberNote, Obstacle};
 
 /// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address.
 fn node(word: &str) -> Node {
@@ -137,6 +138,26 @@ fn a_primary_moves_only_if_the_others_are_a_majority() {
     assert_eq!(step("1 2 3", "1m 2m 3m", ["", "", "", ""]), change("1m 2 3"));
     assert_eq!(step("1 2 3", "1m 2m 3", ["", "", "", ""]), change("1m 2 3"));
     assert_eq!(step("1 2 3m", "1m 2 3m", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("1 3"))));
+}
+
+#[test]
+fn a_note_from_before_a_move_shows_no_connection() {
+    let configuration =
+        |number, text| Configuration { number, initial_decree: Decree(9), members: Arc::new(set(text)) };
+    let note = |number| {
+        let mut note = MemberNote::default();
+        note.configuration = number;
+        note
+    };
+    let moved = node("1").id;
+    let mut wishes = Wishes::new(node("3").id, &configuration(5, "1 2 3"), 0, Instant(0));
+    wishes.take_note(Instant(1), moved, note(6));
+    wishes.enter(Instant(2), &configuration(6, "1m 2 3"));
+    assert!(wishes.notes.heard(Instant(2)).is_empty(), "the receiver had the old addresses");
+    wishes.take_note(Instant(3), moved, note(5));
+    assert!(wishes.notes.heard(Instant(3)).is_empty(), "the sender had the old addresses");
+    wishes.take_note(Instant(4), moved, note(6));
+    assert_eq!(wishes.notes.heard(Instant(4)), [(moved, 0)]);
 }
 
 /// [WIRE-70]
