@@ -125,6 +125,26 @@ static class TypeTests
     }
 
     [Test]
+    static void ALoadedCollectionComparesAsTheSavedOneDid()
+    {
+        Equal(1, Copy(new Listing(Status.Open) { Numbers = { 1, 2 } }).Numbers.Min);
+        Equal(2, Copy(new Listing(Status.Closed) { Numbers = { 1, 2 } }, isPlain: null).Numbers.Min);
+        Check(Copy(new Labels(ignoresCase: true) { All = { "a" } }).All.Contains("A"));
+        Check(Copy<IDictionary<string, int>>(new Headers { ["a"] = 1 }, isPlain: false).ContainsKey("A"));
+        Check(Copy<IDictionary<string, int>>(new OrderedDictionary<string, int>(), isPlain: false) is OrderedDictionary<string, int>);
+
+        League league = Copy(new League("empty"), isPlain: false);
+        (league.Scores["x"], league.Scores["y"]) = (1, 2);
+        league.Ranks.UnionWith(["x", "y"]);
+        Equal("y", Copy(league, isPlain: false).Ranks.Min);
+
+        // Release 1.1.0 has saved no comparers.
+        Holder<Box<Listing>> earlier = new();
+        earlier.Load(new MemoryStream("""{"Value":{"Status":"Closed","Numbers":[2,1]}}"""u8.ToArray()));
+        Equal(2, earlier.Data.Value!.Numbers.Min);
+    }
+
+    [Test]
     static void SharedObjectsCyclesAndDerivedTypesComeBack()
     {
         (Node parent, Node child) = (new("parent"), new("child"));
@@ -400,6 +420,42 @@ static class TypeTests
     sealed class Descending : IComparer<int>
     {
         public int Compare(int one, int other) => other.CompareTo(one);
+    }
+
+    sealed class ByStatus(Status status) : IComparer<int>
+    {
+        public int Compare(int one, int other) => status == Status.Open ? one - other : other - one;
+    }
+
+    sealed class Listing(Status status)
+    {
+        public Status Status { get; } = status;
+
+        public SortedSet<int> Numbers { get; } = new(new ByStatus(status));
+    }
+
+    sealed class Labels(bool ignoresCase)
+    {
+        public HashSet<string> All { get; } = new(ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
+
+        [JsonIgnore]
+        public int Reads { get; set; }
+    }
+
+    sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);
+
+    sealed class ByScore(League league) : IComparer<string>
+    {
+        public int Compare(string? one, string? other) => league.Scores[other!] - league.Scores[one!];
+    }
+
+    sealed class League
+    {
+        public League(string title) => Ranks = new(new ByScore(this));
+
+        public SortedSet<string> Ranks { get; }
+
+        public Dictionary<string, int> Scores { get; } = [];
     }
 
     sealed class Currency

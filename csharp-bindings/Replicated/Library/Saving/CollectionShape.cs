@@ -75,7 +75,8 @@ internal sealed class CollectionShape : Shape
     private CollectionShape Usual => field ??= CanBuild ? this : UsualType() is Type usual && usual.IsAssignableTo(Type) ? (CollectionShape)Of(usual) : this;
 
     /// <summary>In a field of an interface type, a program cannot tell the collections of one family apart.</summary>
-    private object Family => Sorts ? Type : isMap ? nameof(isMap) : isSet ? nameof(isSet)
+    private object Family => Sorts || Type.Name == "OrderedDictionary`2" || (add is not null && !IsOfPlatform(Type)) ? Type
+        : isMap ? nameof(isMap) : isSet ? nameof(isSet)
         : add is null || Type.Name == "List`1" ? (isStack || Type.Name == "ImmutableQueue`1" ? Type : nameof(IList)) : Type;
 
     internal static Type? ItemOf(Type type) =>
@@ -146,16 +147,17 @@ internal sealed class CollectionShape : Shape
         {
             return target.Build(target.ReadItems(loader), order);
         }
-        bool isKept = place.Made?.GetType() == target.Type && Saver.AreAlike(target.ComparerOf(place.Made), order) && loader.Reuses(place.Made);
+        bool isKept = place.Made?.GetType() == target.Type
+            && (place.ComparerMark is null || Saver.AreAlike(target.ComparerOf(place.Made), order)) && loader.Reuses(place.Made);
         object value = isKept ? place.Made! : target.New(order);
         loader.Name(place.Id, value);
-        int mark = loader.OpenReferences;
+        int mark = place.ComparerMark ?? loader.OpenReferences;
         List<object?> items = target.ReadItems(loader);
         if (target.HasOrder)
         {
             return target.Fill(value, items);
         }
-        // The hash code of a key may depend on an object that is still being read.
+        // The comparer, or the hash code of a key, may depend on an object that is still being read.
         loader.WhenComplete(mark, () => target.Fill(value, items));
         return value;
     }
@@ -211,7 +213,7 @@ internal sealed class CollectionShape : Shape
     }
 
     /// <summary>An ImmutableArray that was never assigned counts as empty.</summary>
-    private IEnumerable<object?> ItemsOf(object value) =>
+    internal IEnumerable<object?> ItemsOf(object value) =>
         Type.IsValueType && Type.GetProperty("IsDefault")?.GetValue(value) is true ? [] : ((IEnumerable)(unordered?.GetValue(value) ?? value)).Cast<object?>();
 
     internal List<object?> ReadItems(Loader loader)

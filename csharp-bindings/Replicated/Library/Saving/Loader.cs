@@ -142,6 +142,7 @@ internal sealed class Loader : Walk
                     place = place with { Made = Array.CreateInstance(shape.Type.GetElementType()!, int.Parse(Tokens.Bytes, CultureInfo.InvariantCulture)) };
                     break;
                 case "<comparer>":
+                    place = place with { ComparerMark = OpenReferences };
                     object? order = Read(Shape.Of(typeof(object)));
                     place = place with { Template = new(place.Template?.Shape ?? shape, order is string known ? ComparerOf(known) : order, IsOwn: true) };
                     break;

@@ -234,7 +234,12 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             if (values[at] is not { IsWrapped: false, Value: object read } || Fields[at].Shape is not CollectionShape
                 || Fields[at].Info.GetValue(value) is not object made || Of(made.GetType()) is not CollectionShape { CanRefill: true } shape
-                || read.GetType() != shape.Type || (!HasUnsavedFields && Saver.AreAlike(shape.ComparerOf(made), shape.ComparerOf(read))))
+                || read.GetType() != shape.Type)
+            {
+                continue;
+            }
+            // A comparer from invented arguments must not replace the loaded one.
+            if (Saver.AreAlike(shape.ComparerOf(made), shape.ComparerOf(read)) ? !HasUnsavedFields : !Constructor.TakesOnlyFields)
             {
                 continue;
             }

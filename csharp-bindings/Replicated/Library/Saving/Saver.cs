@@ -17,6 +17,9 @@ internal sealed class Saver : Walk
     /// <summary>So many values may be saved more than once, for plain JSON. Records that share records could multiply without an end.</summary>
     private const int MostCopies = 1 << 24;
 
+    /// <summary>Comparers that are nested more deeply count as different, which also ends a cycle.</summary>
+    private const int ComparerDepth = 8;
+
     private readonly HashSet<object> seen = new(ReferenceEqualityComparer.Instance);
 
     /// <summary>The objects that are in several places, each with its number once it is written.</summary>
@@ -63,7 +66,7 @@ internal sealed class Saver : Walk
 
     /// <summary>Two comparers from the same initializer need not be one object.</summary>
     internal static bool AreAlike(object? one, object? other) =>
-        Equals(one, other) || (one is not (null or StringComparer) && one.GetType() == other?.GetType() && (!CanSave(one) || Digest(one) == Digest(other)));
+        Equals(one, other) || (one is not (null or StringComparer) && one.GetType() == other?.GetType() && (!CanSave(one) || HaveSameValues(one, other, ComparerDepth)));
 
     internal void Extend() => isExtended = true;
 
@@ -141,7 +144,19 @@ internal sealed class Saver : Walk
 
     private static JsonEncodedText Raw(string name) => JsonEncodedText.Encode(name, JavaScriptEncoder.UnsafeRelaxedJsonEscaping);
 
-    private static ulong Digest(object comparer) => Digester.Of(comparer, Shape.Of(typeof(object)));
+    /// <summary>
+    /// A digest of the whole would leave out enums. Two empty collections differ, because a comparer holds one only to read what commands
+    /// put into it later.
+    /// </summary>
+    private static bool HaveSameValues(object? one, object? other, int depth) =>
+        Equals(one, other) || (one is not (null or StringComparer) && one.GetType() == other?.GetType() && depth > 0 && Shape.Of(one.GetType()) switch
+        {
+            ObjectShape shape => shape.Fields.All(part => HaveSameValues(part.Info.GetValue(one), part.Info.GetValue(other), depth - 1)),
+            CollectionShape shape => shape.ItemsOf(one).Any() && shape.ItemsOf(one).SequenceEqual(
+                shape.ItemsOf(other), EqualityComparer<object?>.Create((first, second) => HaveSameValues(first, second, depth - 1))),
+            ViewShape view => HaveSameValues(view.Inner(one), view.Inner(other), depth - 1),
+            Shape shape => Digester.Of(one, shape) == Digester.Of(other, shape),
+        });
 
     internal static bool CanSave(object comparer) => SavedForm(comparer) is not null;
 

@@ -128,7 +128,8 @@ internal sealed record Template(Shape Shape, object? Comparer, bool IsOwn);
 /// <param name="Made">The object that is there now, if the load may change it.</param>
 /// <param name="Template">What a constructor would put there.</param>
 /// <param name="Id">The number by which other places name the value, or 0.</param>
-internal readonly record struct Place(object? Made, Template? Template, int Id = 0);
+/// <param name="ComparerMark">If the checkpoint names a comparer, the count of open references before that comparer was read.</param>
+internal readonly record struct Place(object? Made, Template? Template, int Id = 0, int? ComparerMark = null);
 
 /// <summary>A type of which only null can be saved.</summary>
 internal sealed class UnsavableShape(Type type, string flaw) : Shape(type)
