@@ -145,6 +145,16 @@ static class TypeTests
     }
 
     [Test]
+    static void AReadOnlyViewStillShowsItsCollection()
+    {
+        List<int> list = [1];
+        (ReadOnlyCollection<int> before, List<int> loaded, ReadOnlyCollection<int> after) = Copy((list.AsReadOnly(), list, list.AsReadOnly()), isPlain: false);
+        loaded.Add(2);
+        Check(before is [1, 2] && after is [1, 2]);
+        Check(Copy(new Dictionary<string, int>(StringComparer.OrdinalIgnoreCase) { ["a"] = 1 }.AsReadOnly(), isPlain: false).ContainsKey("A"));
+    }
+
+    [Test]
     static void SharedObjectsCyclesAndDerivedTypesComeBack()
     {
         (Node parent, Node child) = (new("parent"), new("child"));

@@ -100,7 +100,8 @@ internal sealed class Saver : Walk
         // Another place of a shared collection may demand its exact type.
         bool namesKind = !declared.Implies(shape, template) || (id != 0 && shape is CollectionShape && shape != declared);
         bool namesComparer = shape is CollectionShape && !AreAlike(order, template?.Comparer);
-        bool isWrapped = id != 0 || namesKind || namesComparer;
+        // Without a wrapper of its own, a view would be given that of its collection.
+        bool isWrapped = id != 0 || namesKind || namesComparer || (isExtended && shape is ViewShape);
         if (isWrapped)
         {
             Extend();
