@@ -16,7 +16,7 @@ use rsl_core_storage::StoredPosition;
 use super::canary::{Canary, Sharing};
 use super::proof::{caught, proof};
 use super::request::{Head, Kind};
-use super::rules::TooOld;
+use super::rules::{OfNewerBuild, TooOld};
 use super::streams::Saver;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, CoreHost, Done, Objects, Recent, Snapshot, State, Traits};
@@ -390,8 +390,15 @@ impl<A: Application> Core<A> {
         run: u64,
         host: &impl CoreHost,
     ) -> io::Result<()> {
-        self.try_load(saved, run, host)
-            .inspect_err(|error| *host.service().load_error.lock() = Some(error.to_string()))
+        let decree = saved.as_ref().map_or(Decree::ZERO, |(_, decree)| *decree);
+        self.try_load(saved, run, host).inspect_err(|error| {
+            let service = host.service();
+            *service.load_error.lock() = Some(error.to_string());
+            if OfNewerBuild::is(error) {
+                let mut applied = service.applied.lock();
+                applied.withdrawn = applied.withdrawn.max(decree);
+            }
+        })
     }
 
     fn try_load(

@@ -65,9 +65,7 @@ impl Rules {
         }
         TooOld::check(rules.version, build)?;
         if saved_by > build {
-            return Err(io::Error::other(format!(
-                "a newer build, of version {saved_by}, has saved it during an upgrade, and this member has version {build}"
-            )));
+            return Err(io::Error::other(OfNewerBuild { saved_by, build }));
         }
         Ok((rules, io::Cursor::new(first).chain(from)))
     }
@@ -89,6 +87,22 @@ pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
     let mut first = Vec::new();
     from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;
     if first == SAVED_BY { from.read_u32::<LE>() } else { Ok(0) }
+}
+
+/// A newer build has saved the state before the version of the set rose.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "a newer build, of version {saved_by}, has saved it during an upgrade, and this member has version {build}"
+)]
+pub(super) struct OfNewerBuild {
+    saved_by: u32,
+    build: u32,
+}
+
+impl OfNewerBuild {
+    pub(super) fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|error| error.is::<OfNewerBuild>())
+    }
 }
 
 /// The set has a version that the application of this member does not know.

@@ -101,6 +101,9 @@ pub(crate) struct Applied {
     pub(crate) agreement: Agreement,
     /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a digest.
     pub(crate) to_cover: Option<Decree>,
+    /// The decree of the newest checkpoint that this member has refused because a newer build saved it. The member must supersede it, or
+    /// the next upgrade would load the state of the withdrawn build [V7-63].
+    pub(crate) withdrawn: Decree,
 }
 
 impl Applied {

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::*;
+use crate::engine::Event;
 use crate::net::tls::fixture::Place;
 use crate::node::Order;
 use crate::replica::shared::LoopMessage;
@@ -206,6 +207,16 @@ impl InMemory {
         self.at(member).write_once_anywhere(id, &more, TEST_TIMEOUT).await.unwrap();
     }
 
+    /// Whether version 2 has saved the member's newest checkpoint. `None` if there is no checkpoint to read.
+    fn has_newer_form(&self, member: usize) -> Option<bool> {
+        let directory = self.place.0.join((member + 1).to_string());
+        let names = directory.read_dir().ok()?.flatten().map(|file| file.file_name());
+        let newest =
+            names.filter_map(|name| name.to_str()?.strip_suffix(".codex")?.parse::<u64>().ok()).max()?;
+        let bytes = std::fs::read(directory.join(format!("{newest}.codex"))).ok()?;
+        Some(bytes.windows(4).any(|word| word == b"sum "))
+    }
+
     /// Repeats the call, because an election on a busy machine can fail it.
     async fn checkpoint(&self) {
         let mut wait = test_support::Wait::begin();
@@ -264,6 +275,29 @@ async fn the_earlier_build_returns_although_the_newer_one_has_saved_another_form
     }
     set.all_have(115).await;
     set.until_ready(&[0, 1, 2]).await;
+}
+
+/// The next upgrade would load them, although no digest may have compared the two builds [V7-63].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_supersedes_the_checkpoints_of_the_withdrawn_build() {
+    let mut set = InMemory::start(3, OLD).await;
+    for member in [1, 2] {
+        set.install(member, NEW).await;
+    }
+    set.write(0, 5).await;
+    let decree = set.at(0).read_with_decree(|_| ()).await.unwrap().0;
+    for member in [1, 2] {
+        until(|| {
+            set.at(member).0.replica.shared().mailbox.event(Event::SaveCheckpoint(decree));
+            set.has_newer_form(member) == Some(true)
+        })
+        .await;
+    }
+    for member in [1, 2] {
+        set.install(member, OLD).await;
+        until(|| set.has_newer_form(member) == Some(false)).await;
+    }
+    set.all_have(5).await;
 }
 
 /// [V7-58]

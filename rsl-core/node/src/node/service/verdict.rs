@@ -77,9 +77,12 @@ impl Service {
     pub(super) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
         self.judging.choice.take_if(|(until, _)| now >= *until);
         let (verdict, to_save) = {
-            let agreement = &mut cx.state.service.applied.lock().agreement;
+            let applied = &mut *cx.state.service.applied.lock();
+            let has_state = !cx.state.progress.lacks_state();
+            let withdrawn = if has_state { applied.withdrawn } else { Decree::ZERO };
+            let agreement = &mut applied.agreement;
             agreement.is_chosen = self.judging.choice.is_some();
-            (agreement.verdict().filter(|_| !cx.state.progress.lacks_state()), agreement.to_save)
+            (agreement.verdict().filter(|_| has_state), agreement.to_save.max(withdrawn))
         };
         let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
         cx.state.progress.set_refuted(is_refuted);
