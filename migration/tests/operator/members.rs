@@ -374,3 +374,21 @@ fn a_forced_change_does_not_release_the_former_members() {
         assert_has(&said, "keep former members running");
     }
 }
+
+/// [V7-56]
+#[test]
+fn a_primary_leaves_only_when_another_voter_has_taken_over() {
+    let mut set = Set::with(3, &["--admin", "socket"]);
+    let primary = set.write();
+    let named = set.dir(primary);
+    let id = set.members[primary].id.clone();
+    let others: Vec<usize> = (0..3).filter(|member| *member != primary).collect();
+    for member in &others {
+        set.ask(*member, "canbecome 0");
+    }
+    let remove = |timeout| rsl(&["member", "remove", text(&named), &id, "--timeout", timeout]);
+    set.until("the removal waits", |_| remove("5s").unwrap_err().contains("has not taken over"));
+    assert_eq!(set.write(), primary);
+    set.ask(others[1], "canbecome 1");
+    remove("120s").unwrap();
+}

@@ -160,7 +160,15 @@ fn names(nodes: &[Node]) -> String {
 
 /// Returns a copy of `node`. If `members` spells the same address differently, the copy uses the spelling from `members`.
 fn spelt(members: &MemberSet, node: &Node) -> Node {
-    members.get(node.id).filter(|known| is_same_place(known, node)).unwrap_or(node).voting(node.is_voting())
+    members.get(node.id).filter(|known| describes(node, known)).unwrap_or(node).voting(node.is_voting())
+}
+
+/// Whether `given` is the address of `known`, and gives it no other host name.
+fn describes(given: &Node, known: &Node) -> bool {
+    let name = given.host();
+    let has_name = !name.is_empty() && name != given.ip.to_string().as_bytes();
+    is_same_place(known, given)
+        && (!has_name || given.ip.is_unspecified() || name.eq_ignore_ascii_case(known.host()))
 }
 
 /// Checks a list of wanted members for errors that do not depend on the present set.
@@ -214,7 +222,7 @@ pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| {
         members
             .get(node.id)
-            .is_some_and(|known| is_same_place(known, node) && known.is_voting() == node.is_voting())
+            .is_some_and(|known| describes(node, known) && known.is_voting() == node.is_voting())
     };
     match edit {
         Edit::Add(node) => has(node),

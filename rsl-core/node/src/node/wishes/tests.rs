@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Wishes;
-use super::judge::{Lists, Misfit, is_same_place};
+use super::judge::{Lists, Misfit, edited, is_met, is_same_place};
 use super::step::{Facts, Step, needs_known_releases, next_step};
 use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::admin::{Edit, MAX_LISTED};
@@ -221,4 +221,20 @@ fn an_address_has_several_spellings() {
     let others = [at([10, 0, 0, 2], "a.example"), at(none, "b"), Node { learn_port: 7, ..both.clone() }];
     assert!(!others.iter().any(|other| is_same_place(&both, other)));
     assert!(is_same_place(&at([10, 0, 0, 1], ""), &at(none, "10.0.0.1")));
+}
+
+#[test]
+fn a_list_changes_the_host_name_beside_an_ip_address() {
+    let named = |name: &'static str| vec![Node { host_name: name.into(), ..node("1") }];
+    let present = MemberSet { nodes: named("a.example"), ..MemberSet::default() };
+    for (given, stored) in [
+        ("b.example", "b.example"),
+        ("A.Example", "a.example"),
+        ("", "a.example"),
+        ("10.0.0.49", "a.example"),
+    ] {
+        let edit = Edit::Set(named(given));
+        assert_eq!(edited(&present, &edit).unwrap().nodes, named(stored));
+        assert_eq!(is_met(&present, &edit), stored == "a.example");
+    }
 }
