@@ -149,6 +149,8 @@ pub enum Obstacle {
     Apart(Vec<MemberId>),
     /// The primary has never heard from these members, so it does not know whether their release supports non-voting members.
     UnknownRelease(Vec<MemberId>),
+    /// The primary is to lose its vote, and these members have not become primary in its place.
+    NoSuccessor(Vec<MemberId>),
 }
 
 impl fmt::Display for Obstacle {
@@ -175,6 +177,11 @@ impl fmt::Display for Obstacle {
             Obstacle::UnknownRelease(ids) => {
                 f.write_str(&each(ids, "does not answer: start or remove it first, because it may not know non-voting members"))
             }
+            Obstacle::NoSuccessor(ids) => write!(
+                f,
+                "the primary stays, because {}. A member does not lead while it saves, or if its service declines",
+                each(ids, "has not taken over")
+            ),
             Obstacle::EarlierPrimary(id) => write!(f, "the primary, member {id}, {EARLIER}"),
             Obstacle::Replaced => f.write_str("another change of the members has taken the place of this one"),
             Obstacle::Apart(ids) => write!(
@@ -209,6 +216,7 @@ impl Field for Obstacle {
             7 => Obstacle::Replaced,
             8 => Obstacle::Apart(ids),
             9 => Obstacle::UnknownRelease(ids),
+            10 => Obstacle::NoSuccessor(ids),
             _ => Obstacle::Changing,
         })
     }
@@ -227,6 +235,7 @@ impl Obstacle {
             Obstacle::Replaced => (7, Vec::new()),
             Obstacle::Apart(ids) => (8, ids.clone()),
             Obstacle::UnknownRelease(ids) => (9, ids.clone()),
+            Obstacle::NoSuccessor(ids) => (10, ids.clone()),
         }
     }
 }

@@ -14,8 +14,10 @@ use crate::shared::Cookie;
 use crate::types::{Ballot, Instant, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Echo, Obstacle, WishOffer};
 
-/// How long a primary tries to hand over to a successor before it leaves the set.
+/// How long a leaving primary waits for its successor to take over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A handover holds the writes back. So the time between two attempts grows by the first value with each failure, up to the second.
+const HANDOVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
@@ -34,8 +36,28 @@ pub(super) struct Leading {
     /// The moment at which the next step of the membership change became due. A member counts as alive only if it has replied since then,
     /// because it may have crashed just before.
     due_since: Option<Moment>,
-    /// The term in which this primary has begun a handover, and when.
-    handed_over: Option<(Term, Instant)>,
+    handover: Option<Handover>,
+}
+
+/// The last attempt of a leaving primary to hand over.
+#[derive(Clone, Copy, Debug)]
+struct Handover {
+    configuration: u32,
+    successor: MemberId,
+    begun_at: Instant,
+    /// How many attempts this member has made in that configuration, including this one.
+    count: u32,
+}
+
+impl Handover {
+    fn has_failed(self, now: Instant) -> bool {
+        now.since(self.begun_at) >= HANDOVER_TIMEOUT
+    }
+
+    fn may_repeat(self, now: Instant) -> bool {
+        let (step, longest) = HANDOVER_BACKOFF;
+        now.since(self.begun_at) >= (step * self.count).min(longest)
+    }
 }
 
 /// The primary's report to the other members on the progress of a membership change.
@@ -129,11 +151,13 @@ impl Leading {
             has(other, Announcement::WISHES) != Some(true) || echo(member).is_none_or(has_heard)
         };
         let is_forced = offer.is_some_and(|offer| offer.is_forced);
-        let handed_over = self.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
+        let handover = self.handover.filter(|last| last.configuration == status.configuration);
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
-            may_hand_over: handed_over.is_none_or(|at| now.since(at) < HANDOVER_TIMEOUT),
+            failed_handovers: handover.map_or(0, |last| last.count - u32::from(!last.has_failed(now)))
+                as usize,
+            is_forced,
             is_list: offer.is_some_and(|offer| offer.is_patient) && !is_forced,
             follows: &|member| follows(member) || (is_forced && votes(&lists.present, member)),
             hears: &|member, other| is_forced || hears(member, other),
@@ -154,6 +178,13 @@ impl Leading {
             if !unheard.is_empty() {
                 return Obstacle::UnknownRelease(unheard);
             }
+        }
+        if let (Step::HandOver(_), Some(last)) = (&step, handover.filter(|last| !last.may_repeat(now))) {
+            return if last.has_failed(now) {
+                Obstacle::NoSuccessor(vec![last.successor])
+            } else {
+                Obstacle::Changing
+            };
         }
         let lives =
             |member| (facts.follows)(member) && (is_forced || notes.has_followed(status, member, since));
@@ -181,12 +212,12 @@ impl Leading {
             }
             Step::Change(nodes) => (nodes, Obstacle::Changing),
             Step::HandOver(successor) => {
-                if handed_over.is_none() {
-                    RareBranch::LeftForWish.reached();
-                    self.handed_over = Some((term, now));
-                    cx.events.push(Event::HandOver(successor));
-                    cx.wants_links = true;
-                }
+                RareBranch::LeftForWish.reached();
+                let count = handover.map_or(1, |last| last.count + 1);
+                self.handover =
+                    Some(Handover { configuration: status.configuration, successor, begun_at: now, count });
+                cx.events.push(Event::HandOver(successor));
+                cx.wants_links = true;
                 return Obstacle::Changing;
             }
             // The step is blocked. Commit the target member list anyway, in a configuration change that keeps the current members. Do not

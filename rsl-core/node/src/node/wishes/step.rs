@@ -8,8 +8,9 @@ use crate::wire::Obstacle;
 pub(super) struct Facts<'a> {
     pub(super) primary: MemberId,
     pub(super) has_checkpoint: bool,
-    /// True unless a handover has timed out under the current configuration and ballot.
-    pub(super) may_hand_over: bool,
+    /// How many handovers have timed out under the current configuration.
+    pub(super) failed_handovers: usize,
+    pub(super) is_forced: bool,
     /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
     /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an entry.
@@ -99,15 +100,17 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
-    let can_lead = |member: &MemberId| {
-        let is_able = works(wanted, *member) && (facts.is_ready)(*member) && (facts.takes_wishes)(*member);
-        votes(present, *member) && is_able
-    };
-    let successor = wanted.voters().map(|node| node.id).find(can_lead);
     let candidates = ids(wanted, |node| node.is_voting() && works(wanted, node.id));
+    let can_be_asked = |member: &MemberId| votes(present, *member) && (facts.takes_wishes)(*member);
+    let successors =
+        candidates.iter().copied().filter(|member| can_be_asked(member) && (facts.is_ready)(*member));
+    // After a failed handover, the primary leaves only if the new set has a candidate to which it cannot hand over.
+    let must_hand_over =
+        facts.failed_handovers == 0 || (!facts.is_forced && candidates.iter().all(can_be_asked));
+    let successor = successors.cycle().nth(facts.failed_handovers);
     let would_lack_primary =
         !votes(wanted, facts.primary) && candidates.iter().all(|member| (facts.is_busy)(*member));
-    match (change(next), successor.filter(|_| facts.may_hand_over && !votes(wanted, facts.primary))) {
+    match (change(next), successor.filter(|_| must_hand_over && !votes(wanted, facts.primary))) {
         _ if !behind.is_empty() => Step::Wait(Obstacle::CatchUp(behind)),
         (Step::Change(_), _) if would_lack_primary => Step::Wait(Obstacle::CatchUp(candidates)),
         (Step::Change(_), Some(successor)) => Step::HandOver(successor),

@@ -41,7 +41,8 @@ fn step(present: &str, wanted: &str, [down, behind, early, apart]: [&str; 4]) ->
     let facts = Facts {
         primary: node("1").id,
         has_checkpoint: true,
-        may_hand_over: true,
+        failed_handovers: 0,
+        is_forced: false,
         is_list: true,
         follows: &|member| !ids(down).contains(&member),
         hears: &|member, other| ![member, other].iter().all(|id| ids(apart).contains(id)),
