@@ -255,6 +255,26 @@ fn a_vouched_replica_waits_for_a_running_member_of_a_later_configuration() {
     assert_eq!(member.engine.waits_for(), None, "member 2 has fallen silent");
 }
 
+/// The member with the data may be missing in the replica's list, and sends only queries for three election delays [HARD-395].
+#[test]
+fn a_vouched_replica_leaves_time_for_an_invitation() {
+    // The first query on a connection always names configuration 1.
+    for (size, caller, number) in [(1, 4, 1), (3, 4, 2), (3, 2, 2)] {
+        let mut member = replica(1, empty(&configuration(1..=size)));
+        let mut query = header(Position::default(), caller);
+        query.configuration = number;
+        member.receive(caller, Message::StatusQuery(query));
+        member.queued.push(Event::Vouched);
+        (0..3 * settings(1).election_delay.as_secs()).for_each(|_| member.wait(SECOND));
+        assert_eq!(member.engine.waits_for(), Some(Wait::Learning), "{caller} calls a list of {size}");
+        for _ in 0..10 {
+            member.receive(caller, Message::StatusQuery(query));
+            member.wait(SECOND);
+        }
+        assert_eq!(member.engine.waits_for(), None, "a caller that never invites must not block the vouch");
+    }
+}
+
 /// A primary may get a vote chosen after a sound member has answered, and then lose its disk [HARD-395].
 #[test]
 fn sound_members_answer_again_after_another_loss() {

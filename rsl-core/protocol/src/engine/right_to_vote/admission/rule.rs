@@ -22,6 +22,9 @@ const LISTENING: Duration = Duration::from_millis(500);
 /// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap between calls does not count in
 /// full, because the process may have been suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
+/// The election delays after which a member without a primary invites a replica of an earlier configuration. It needs one to miss the
+/// primary, and then waits two more in `Membership::invite_again`.
+const INVITATION_DELAYS: u32 = 3;
 
 /// Whether and how a set may be founded, given what the listed members have announced and what is recorded in the data directory [V7-54].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +71,15 @@ impl Loss {
     fn is_gone(&self, cx: &Context, heard_at: Duration) -> bool {
         self.waited.saturating_sub(heard_at)
             >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
+    }
+
+    /// Whether a member of a later configuration may be running, and has not had the time to invite this replica. This replica cannot ask
+    /// a member that its list lacks. `since` is the value of `waited` at which the wait began.
+    fn awaits_invitation(&self, cx: &Context, since: Duration) -> bool {
+        let has_stranger = cx.configuration.number <= 1
+            && self.callers.keys().any(|member| !cx.configuration.members.contains(*member));
+        (has_stranger || self.heard_of > cx.configuration.number)
+            && !self.is_gone(cx, since + INVITATION_DELAYS * cx.settings.election_delay)
     }
 
     /// Records a reply from `member`. `newest` is the member's newest vote, and is set only if the member is primary. Only the first reply
@@ -258,7 +270,9 @@ impl Loss {
             let is_fresh =
                 |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.asked);
             let has_asked = cx.peers.keys().all(is_fresh) || self.is_gone(cx, vouched.waited);
-            let is_behind = self.later_heard_at.is_some_and(|at| !self.is_gone(cx, at));
+            let is_behind = self
+                .later_heard_at
+                .map_or_else(|| self.awaits_invitation(cx, vouched.waited), |at| !self.is_gone(cx, at));
             let is_done = has_asked && has_listened && !is_behind && !circumstances.is_learning;
             return is_done.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
         }
