@@ -61,6 +61,9 @@ impl Engine {
         if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
             self.admission.note_later_configuration(&self.cx, message.header());
         }
+        if let Named::StatusResponse(response) = &message {
+            self.admission.note_later_position(&self.cx, &from, response);
+        }
         if let Named::InquiryResponse(response) = &message {
             self.lagging.on_response(&self.cx, &from, response);
         }

@@ -28,7 +28,7 @@ use crate::engine::report::Report;
 use crate::engine::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
-use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie};
+use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie, StatusResponse};
 
 pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
@@ -212,6 +212,24 @@ impl Admission {
         } else {
             self.ahead.remove(&member);
         }
+    }
+
+    /// Records whether a member that answers from a later configuration is ahead. The status round never sees such an answer.
+    pub(in crate::engine) fn note_later_position(
+        &mut self,
+        cx: &Context,
+        from: &Origin,
+        response: &StatusResponse,
+    ) {
+        let header = &response.header;
+        if header.configuration <= cx.configuration.number || !cx.is_peer(header.member, from) {
+            return;
+        }
+        // An ordinary crash can leave the member one decree ahead, because the decision of a change is sent before it is logged.
+        let is_ahead = response.state != Role::Inactive as u32 && header.decree > cx.accepted.decree().next();
+        // Compare only the decrees, because the header names the owner of a linked ballot by its place in another list of members.
+        let newest = Newest { position: header.position(), is_linked: false };
+        self.note_position(cx, header.member, is_ahead.then_some(newest));
     }
 
     /// Records that the replica has finished querying the other members at startup, and now participates in the set.

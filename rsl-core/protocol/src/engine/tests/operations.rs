@@ -102,6 +102,31 @@ fn a_sole_voter_waits_only_for_entries_that_it_lacks_and_may_fetch() {
     }
 }
 
+/// The voter's directory is from before a change of the members. The first decree of the next configuration alone does not show that,
+/// because the voter may have crashed before it logged its decision [V7-46].
+#[test]
+fn a_sole_voter_waits_for_the_entries_of_a_later_configuration() {
+    let mut set = MemberSet::clone(&members(1..=2));
+    set.nodes.iter_mut().zip(1..).for_each(|(node, number)| *node = node.voting(number == 1));
+    let set = Configuration { members: Arc::new(set), ..configuration(1..=2) };
+    let held = at(5, 2, 1);
+    for (decree, role, expected) in [
+        (9, Role::Secondary, Role::Initializing),
+        (6, Role::Initializing, Role::Primary),
+        (9, Role::Inactive, Role::Primary),
+    ] {
+        let mut voter = TestReplica::new(settings(1), recovered(&set, held, held.ballot), 1);
+        let Message::StatusResponse(mut answer) = status_response(at(decree, 4, 1), held, 2, 0) else {
+            panic!()
+        };
+        answer.header.configuration = 2;
+        answer.state = role as u32;
+        voter.receive(2, Message::StatusResponse(answer));
+        voter.wait(10 * settings(1).election_delay);
+        assert_eq!(voter.engine.role(), expected, "{role:?} at decree {decree}");
+    }
+}
+
 #[test]
 fn non_voting_members_follow_and_count_for_nothing() {
     let mut cluster = with_voters(3, 6);
