@@ -94,7 +94,7 @@ impl<A: Replicable> Replicated<A> {
 }
 
 /// Requests a checkpoint of `decree` repeatedly, until this leader has one or the caller stops waiting. Retries are needed because the
-/// engine forgets the request after each copy, even a failed or outdated copy. Returns an error message if no checkpoint can be saved.
+/// engine forgets the request after a failed copy. Returns an error message if no checkpoint can be saved.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;

@@ -78,6 +78,8 @@ pub(super) struct Checkpointing {
     retry_at: Option<Instant>,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     copy_at: Option<Decree>,
+    /// The decree of the oldest open request for a copy. Later requests change only `copy_at`. Valid while `copy_at` is set.
+    first_copy_at: Decree,
     /// When to ask the secondaries for a checkpoint to copy (the specification calls this timer `Tcp`).
     query_at: Option<Instant>,
     /// The id of the running fetch, if a checkpoint is being copied from another member as `copy_at` requests.
@@ -122,6 +124,7 @@ impl Checkpointing {
             held_at: None,
             retry_at: None,
             copy_at: None,
+            first_copy_at: Decree::ZERO,
             query_at: None,
             copying: None,
             copy_failures: 0,
@@ -246,11 +249,17 @@ impl Checkpointing {
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
             }
-            self.copy_at = Some(at);
-            self.query_at = Some(cx.now.max(self.copy_after));
+            self.schedule_copy(cx, at);
         } else if self.current().0 < at {
             self.pending = Some(PendingSave { at, requested: true });
         }
+    }
+
+    fn schedule_copy(&mut self, cx: &Context, at: Decree) {
+        if self.copy_at.replace(at).is_none() {
+            self.first_copy_at = at;
+        }
+        self.query_at = Some(cx.now.max(self.copy_after));
     }
 
     /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary would block the whole set
@@ -361,8 +370,7 @@ impl Checkpointing {
         let at = first.previous();
         let in_vain = self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOGS;
         if self.copies_checkpoints(cx) && !in_vain {
-            self.copy_at = Some(at);
-            self.query_at = Some(cx.now.max(self.copy_after));
+            self.schedule_copy(cx, at);
         } else {
             self.pending = Some(PendingSave { at, requested: false });
         }
@@ -493,7 +501,10 @@ impl Checkpointing {
         from: SocketAddrV4,
         log: &LogRange,
     ) {
-        let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at);
+        // A checkpoint for the oldest request is copied too. If requests arrive faster than the secondaries save, no checkpoint ever
+        // reaches the newest request.
+        let oldest = self.first_copy_at.max(self.current().0.next());
+        let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at.min(oldest));
         // After a failure, wait, and then prefer another source.
         let pauses = cx.now < self.copy_after || self.copy_source == Some(from);
         if wanted && !pauses && self.copying.is_none() {
@@ -512,8 +523,11 @@ impl Checkpointing {
     ) -> Option<CheckpointInfo> {
         self.copying.take_if(|copying| *copying == fetch)?;
         // Clear the request even if the copy failed. The next vote schedules a retry, which waits until `copy_after`.
-        self.copy_at = None;
+        let wanted = self.copy_at.take();
         if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
+            if let Some(at) = wanted.filter(|at| *at > decree && self.copies_checkpoints(cx)) {
+                self.schedule_copy(cx, at);
+            }
             self.copy_failures = 0;
             self.copy_source = None;
             Some(CheckpointInfo { decree, size })

@@ -223,6 +223,31 @@ fn a_primary_with_damaged_files_needs_a_checkpoint_until_it_has_copied_one() {
     assert!(!replica.engine.is_replacing_files());
 }
 
+/// The application asks for checkpoints faster than the secondaries save them [XFER-30].
+#[test]
+fn a_later_request_does_not_postpone_the_copy_for_an_earlier_one() {
+    let mut replica = TestReplica::primary(|_| {});
+    replica.replicate(1, long());
+    replica.receive(2, Message::VoteAccepted(header(at(6, 4, 1), 2)));
+    replica.give(vec![Event::CopyCheckpoint(Decree(4)), Event::CopyCheckpoint(Decree(5))]);
+    for (offered, copies, wanted) in
+        [(3, false, Some(5)), (4, true, Some(5)), (4, false, Some(5)), (5, true, None)]
+    {
+        let held = replica.engine.status().accepted;
+        let Message::StatusResponse(response) = status_response(at(4, 2, 2), held, 2, 0) else {
+            unreachable!()
+        };
+        let log = LogRange { checkpointed_decree: Decree(offered), checkpoint_size: 9, ..response.log };
+        replica.receive(2, Message::StatusResponse(StatusResponse { log, ..response }));
+        assert_eq!(replica.fetches.len(), usize::from(copies), "checkpoint {offered}");
+        if let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() {
+            let outcome = FetchOutcome::CheckpointCopied { decree: Decree(offered), size: 9 };
+            replica.give(vec![Event::FetchEnded { fetch, outcome }]);
+        }
+        assert_eq!(replica.engine.status().copy_at, wanted.map(Decree));
+    }
+}
+
 /// After a failed copy, the next vote requests it again [XFER-30].
 #[test]
 fn a_failed_background_copy_is_asked_for_again() {
