@@ -275,6 +275,47 @@ fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
     rsl(&["member", "remove", text(&set.dir(0)), "103", "--timeout", "1m"]).unwrap();
 }
 
+/// Runs a command at primary 101 twice: while two legacy members follow it, and after they have gone on without it. Returns the second
+/// result.
+fn at_a_primary_that_legacy_members_have_left(command: &str, words: &[&str]) -> Result<String, String> {
+    let mut plan = Plan::new(3, &[]);
+    let mut others = plan.hosts.split_off(1);
+    plan.hosts[0].extra.extend(["--admin=socket", "--majority-timeout=200s"].map(str::to_owned));
+    let follow = |settings: &HostSettings| {
+        let extra = vec!["--cannot-become".to_owned()];
+        Host::start(&legacy(), HostSettings { extra, ..settings.clone() }).unwrap()
+    };
+    let followers: Vec<Host> = others.iter().map(follow).collect();
+    let mut set = plan.start(&ours());
+    set.write();
+    let named = set.dir(0);
+    let run = |timeout: &str| {
+        output(Command::new(RSL).arg(command).arg(&named).args(words).args(["--timeout", timeout]))
+    };
+    run("1m").unwrap();
+    drop(followers);
+
+    // Other packet ports cut the primary off, while the tool still reaches every learn port.
+    let leases = ports::lease(2).unwrap();
+    for (settings, lease) in others.iter_mut().zip(&leases) {
+        settings.member.address.set_port(lease.first());
+    }
+    let members: Vec<Member> = others.iter().map(|settings| settings.member.clone()).collect();
+    let mut rest =
+        Plan::on_ports(&set.base, &members, &[others[0].control_port, others[1].control_port], &[])
+            .start(&legacy());
+    for _ in 0..3 {
+        rest.write();
+    }
+    run("2s")
+}
+
+#[test]
+fn a_checkpoint_covers_what_a_legacy_successor_has_acknowledged() {
+    let result = at_a_primary_that_legacy_members_have_left("checkpoint", &["--on", "101"]);
+    assert_has(&result.unwrap_err(), "member 101 has not saved yet");
+}
+
 #[test]
 fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
     let mut plan = Plan::new(3, &[]);

@@ -16,7 +16,7 @@ use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
-use super::set::{Primary, Set, Step};
+use super::set::{PRIMARY, Primary, SECONDARY, Set, Step};
 use super::{Common, Done, line, member_id};
 
 /// How long a secondary may take to become ready, as after an election.
@@ -48,7 +48,14 @@ impl CheckpointArgs {
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
         let all = set.survey();
-        let decree = last_acknowledged(&primary, all.values().flatten().map(|member| &member.said));
+        let known = last_acknowledged(&primary, all.values().flatten().map(|member| &member.said));
+        // Legacy members may have elected a successor of `primary`. They report only the decree that they have accepted.
+        let decree = set
+            .legacy_statuses(&all)
+            .into_iter()
+            .filter(|status| matches!(status.state, PRIMARY | SECONDARY))
+            .map(|status| status.header.decree)
+            .fold(known, Ord::max);
         if let Some(id) = self.on {
             return save(set, id, decree, true);
         }

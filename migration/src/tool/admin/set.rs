@@ -145,6 +145,18 @@ impl Set {
         legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
     }
 
+    /// The statuses of the legacy members in a [survey](Self::survey). Silent members are not asked again, because that would double the
+    /// wait for them.
+    pub(super) fn legacy_statuses(
+        &self,
+        all: &BTreeMap<MemberId, Result<Contact, String>>,
+    ) -> Vec<StatusResponse> {
+        all.iter()
+            .filter(|(_, contact)| contact.as_ref().is_err_and(|why| why.contains(RUNS_LEGACY)))
+            .filter_map(|(id, _)| self.legacy_status(*id))
+            .collect()
+    }
+
     /// The legacy primary that one of these members follows. A primary's own status is not enough, because a deposed one keeps the role.
     pub(super) fn legacy_primary<'a>(
         &self,
