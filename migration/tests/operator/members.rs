@@ -317,6 +317,12 @@ fn a_checkpoint_covers_what_a_legacy_successor_has_acknowledged() {
 }
 
 #[test]
+fn a_primary_that_legacy_members_have_left_ends_no_transfer() {
+    let result = at_a_primary_that_legacy_members_have_left("transfer", &["101"]);
+    assert_has(&result.unwrap_err(), "no majority follows it");
+}
+
+#[test]
 fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
     let mut plan = Plan::new(3, &[]);
     let mut settings = plan.hosts.pop().unwrap();

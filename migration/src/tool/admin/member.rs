@@ -434,7 +434,15 @@ impl TransferArgs {
                 let next = set.contact(id);
                 if next.as_ref().is_ok_and(|next| next.leads()) {
                     let all = set.survey();
-                    let primary_of = |member| Some(all.get(&member)?.as_ref().ok()?.said.primary);
+                    let legacy = set.legacy_statuses(&all);
+                    let primary_of = |member: MemberId| match all.get(&member)? {
+                        Ok(contact) => Some(contact.said.primary),
+                        // A legacy member names no primary, but the ballot of its newest log entry does.
+                        Err(_) => legacy
+                            .iter()
+                            .find(|status| status.header.member == member)
+                            .map(|status| status.header.ballot.member),
+                    };
                     return Ok(confirm_primary(&set.members, id, primary_of));
                 }
                 let primary = next.as_ref().map(|next| next.said.primary).ok();
