@@ -125,7 +125,7 @@ impl Engine {
             Event::ServesFrom(decree) => self.cx.log.serve_from(decree),
             Event::FilesDamaged => self.cx.log.end_file(),
             Event::MayPipeline(yes) => self.window.permit_pipelining(yes),
-            Event::Vouched => self.admission.on_vouched(),
+            Event::Vouched => self.admission.vouch(&self.cx),
             Event::Founding(founding) => self.admission.on_founding(founding),
             Event::Newcomer(answer) => {
                 if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {

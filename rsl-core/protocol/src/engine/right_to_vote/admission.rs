@@ -258,7 +258,7 @@ impl Admission {
         missing.fold(proved.chosen, Decree::max)
     }
 
-    /// Suspends the right to vote, because another member has shown that this directory has lost data and once held the decree `held`.
+    /// Suspends the right to vote, because this directory has lost data and once held the decree `held`.
     pub(in crate::engine) fn begin_loss(&mut self, cx: &Context, held: Decree) {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
@@ -281,6 +281,15 @@ impl Admission {
 
     pub(in crate::engine) const fn has_founded(&self) -> bool {
         self.has_founded
+    }
+
+    /// Handles an operator's vouch. A gap in the log becomes an ordinary loss, so that the replica still asks the other members, and copies
+    /// what they have before it votes.
+    pub(in crate::engine) fn vouch(&mut self, cx: &Context) {
+        if let Some(missing) = self.relearn {
+            self.begin_loss(cx, missing.decree);
+        }
+        self.on_vouched();
     }
 
     pub(in crate::engine) const fn on_vouched(&mut self) {

@@ -239,6 +239,25 @@ fn every_majority_needs_a_sound_member() {
     }
 }
 
+/// A directory that knows which entry it lacks asks the others after a vouch, like any other directory [HARD-374] [HARD-395].
+#[test]
+fn a_vouched_replica_with_a_gap_waits_for_a_running_member() {
+    let (set, held) = (configuration(1..=3), at(5, 2, 2));
+    let disk = Recovered { relearn: Some(at(9, 2, 2)), ..recovered(&set, held, held.ballot) };
+    let mut member = replica(1, disk);
+    member.queued.push(Event::Vouched);
+    (0..3).for_each(|_| member.wait(SECOND));
+    assert_eq!(member.engine.waits_for(), Some(Wait::Learning), "nobody has answered yet");
+    for _ in 0..20 {
+        answer(&mut member, 2, at(8, 2, 2), None);
+        answer(&mut member, 3, held, None);
+        member.wait(SECOND);
+        assert_eq!(member.engine.waits_for(), Some(Wait::Learning), "member 2 has more");
+    }
+    (0..10).for_each(|_| member.wait(SECOND));
+    assert_eq!(member.engine.waits_for(), None, "member 2 has fallen silent");
+}
+
 /// A vouch gives up only what no running member has, even if the members have changed and no transfer succeeds [HARD-395].
 #[test]
 fn a_vouched_replica_waits_for_a_running_member_of_a_later_configuration() {
