@@ -208,6 +208,26 @@ fn a_set_of_one_without_a_checkpoint_grows_by_a_longer_list() {
     set.agreed(10);
 }
 
+/// In version 2, a restart with another list is the only way to remove a member. The set has no checkpoint [V7-54].
+#[test]
+fn a_list_that_has_changed_in_version_2_serves_in_version_3() {
+    let mut set = Plan::new(3, &["--wait-for-all-founders"]).version(2).start(&ours());
+    let mut count = set.replicate_five();
+    set.agreed(count);
+    let remaining = set.members[..2].to_vec();
+    for version in [2, 3] {
+        set.kill_all();
+        for place in 0..2 {
+            let settings = set.cluster.settings_mut(place);
+            settings.members.clone_from(&remaining);
+            settings.version = version;
+            set.restart(place);
+        }
+        count += 5;
+        assert!(set.replicate_five() >= count);
+    }
+}
+
 /// The id has changed with the host name, and the volume is the same. Another replica that shares the volume is no reason for an alert.
 #[test]
 fn an_empty_set_beside_a_history_names_that_directory() {

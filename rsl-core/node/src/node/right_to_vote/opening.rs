@@ -196,7 +196,7 @@ pub(crate) fn check_list(
     record: &mut DirectoryRecord,
 ) -> Result<GivenList, StartError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
-    let given = start.members.filter(|_| start.version.has_configuration() && record.past.voted_in <= 1);
+    let given = start.members.filter(|_| record.past.voted_in <= 1);
     let recorded = &record.past.list;
     let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
     else {
@@ -204,12 +204,15 @@ pub(crate) fn check_list(
     };
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     let has_grown = recorded.iter().all(|entry| given.contains(entry));
+    // Versions 1 and 2 can change their members only by a restart with another list. That list is stored too, because the first start with
+    // version 3 is compared with it.
+    let may_differ = record.past.is_cleaned || !start.version.has_configuration();
     if !files.checkpoints.is_empty() {
-        return Ok(if record.past.is_cleaned { GivenList::Fits } else { GivenList::Other });
-    } else if !(has_grown || files.logs.is_empty() || record.past.is_cleaned) {
+        return Ok(if may_differ { GivenList::Fits } else { GivenList::Other });
+    } else if !(has_grown || files.logs.is_empty() || may_differ) {
         return Ok(GivenList::Other);
     }
-    if has_grown && recorded.len() == 1 {
+    if has_grown && recorded.len() == 1 && start.version.has_configuration() {
         return Ok(GivenList::GrowsSoleMember);
     }
     record.past.list = given;
