@@ -13,7 +13,7 @@ use rsl_core::storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
 use test_support::until_ok;
 
-use crate::fixture::{Plan, RSL, Set, ours};
+use crate::fixture::{Plan, RSL, Set, check_upgrade, ours};
 
 /// The set and directory ids in `settled/identity.dat`.
 const SET: &str = "270358b7c52e880b69be0aa7165bfb90";
@@ -71,6 +71,16 @@ fn a_directory_with_an_identity_opens() {
     let after = inspected(&dir);
     for field in ["state", "set", "settledAt", "directory", "memberId"] {
         assert_eq!(after["identity"][field], identity[field], "{field}");
+    }
+}
+
+#[test]
+fn an_ipv6_address_closes_the_way_back() {
+    let base = tempfile::tempdir().unwrap();
+    for (name, has_ipv6) in [("settled", false), ("non-voting", true)] {
+        let said = check_upgrade(&copy(name, base.path()));
+        assert_eq!(said.contains("no way back  member 102 has an IPv6 address"), has_ipv6, "{said}");
+        assert_eq!(said.contains("way back     closed"), has_ipv6, "{said}");
     }
 }
 

@@ -127,6 +127,7 @@ impl Args {
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
             report.no_way_back.extend(own_members(&dir, start));
+            report.no_way_back.extend(ipv6_member(&start.voting_configuration.members));
             report
                 .changes
                 .extend(Takeover::find(&ToolDisk::InPlace, &self.dir)?.iter().map(ToString::to_string));
@@ -292,6 +293,15 @@ fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
         return None;
     };
     Some(why.to_owned())
+}
+
+/// Names a member at an IPv6 address. Such an address is stored as a host name, which the legacy library cannot resolve.
+fn ipv6_member(members: &MemberSet) -> Option<String> {
+    let node = members.nodes.iter().find(|node| node.ip.is_unspecified() && node.host().contains(&b':'))?;
+    Some(format!(
+        "member {} has an IPv6 address, which a legacy replica cannot reach: give it an IPv4 address with `rsl member move`",
+        node.id
+    ))
 }
 
 /// Explains why the guard file exists, or why it should.
