@@ -145,6 +145,16 @@ static class TypeTests
     }
 
     [Test]
+    static void OnlyAStaticInstanceIsLoadedAsThatInstance()
+    {
+        Cart[] carts = Copy(new[] { Cart.New(), Cart.New(), Cart.Empty }, isPlain: null);
+        Check(carts[0] != carts[1] && carts[0] != Cart.Empty && carts[2] == Cart.Empty);
+        Check(Copy(Filter.Open) == Filter.Open && Copy(Filter.Closed, isPlain: null) == Filter.Closed);
+        Equal((Status)7, Copy(Filter.Of((Status)7), isPlain: null).Rules[0].Value);
+        Same(Price.Of(0));
+    }
+
+    [Test]
     static void AReadOnlyViewStillShowsItsCollection()
     {
         List<int> list = [1];
@@ -475,6 +485,40 @@ static class TypeTests
         private Currency(string code) => Code = code;
 
         public string Code { get; }
+    }
+
+    sealed class Cart
+    {
+        public static readonly Cart Empty = new();
+
+        private Cart() => Lines = [];
+
+        public List<string> Lines { get; }
+
+        public static Cart New() => new();
+    }
+
+    sealed class Filter
+    {
+        public static readonly Filter Open = new(Status.Open);
+        public static readonly Filter Closed = new(Status.Closed);
+
+        private Filter(Status status) => Rules = [new() { Value = status }];
+
+        public ImmutableArray<Box<Status>> Rules { get; }
+
+        public static Filter Of(Status status) => new(status);
+    }
+
+    sealed record Price
+    {
+        public static readonly Price Zero = new(0);
+
+        private Price(int cents) => Cents = cents;
+
+        public int Cents { get; }
+
+        public static Price Of(int cents) => new(cents);
     }
 
     sealed class Node(string name)

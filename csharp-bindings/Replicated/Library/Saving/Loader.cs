@@ -146,6 +146,9 @@ internal sealed class Loader : Walk
                     object? order = Read(Shape.Of(typeof(object)));
                     place = place with { Template = new(place.Template?.Shape ?? shape, order is string known ? ComparerOf(known) : order, IsOwn: true) };
                     break;
+                case "<static>":
+                    place = place with { Instance = Tokens.Text() };
+                    break;
                 case "<value>":
                     value = shape.Read(this, place);
                     break;

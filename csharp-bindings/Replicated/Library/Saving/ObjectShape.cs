@@ -62,9 +62,10 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     private bool HasUnsavedFields { get; } = Ancestors(type).Sum(one => one.GetFields(Declared).Length) > FieldsOf(type).Count();
 
     /// <summary>The objects of a class without a public constructor that it or a base class keeps in static fields, as an enum would.</summary>
-    private object[] Instances => field ??= Type.IsValueType || (Type.GetConstructors().Length > 0 && !(Type.IsNestedPrivate && Type.DeclaringType == Type.BaseType)) ? []
+    private (string Name, object Value)[] Instances => field ??= Type.IsValueType || (Type.GetConstructors().Length > 0 && !(Type.IsNestedPrivate && Type.DeclaringType == Type.BaseType)) ? []
         : [.. Ancestors(Type).SelectMany(one => one.GetFields(BindingFlags.Static | BindingFlags.Public | BindingFlags.NonPublic | BindingFlags.DeclaredOnly))
-            .Where(one => one.IsInitOnly && one.FieldType.IsAssignableFrom(Type)).Select(one => one.GetValue(null)).OfType<object>().Where(one => one.GetType() == Type)];
+            .Where(one => one.IsInitOnly && one.FieldType.IsAssignableFrom(Type) && one.GetValue(null)?.GetType() == Type)
+            .Select(one => (one.Name, one.GetValue(null)!))];
 
     private bool? identity;
 
@@ -75,6 +76,22 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 
     internal Type? WithTag(string tag) =>
         Array.Find(derived, one => Convert.ToString(one.TypeDiscriminator, CultureInfo.InvariantCulture) == tag)?.DerivedType;
+
+    /// <summary>
+    /// Null unless a load could mistake the value for another object, which is a static instance. Otherwise the name of the static field
+    /// that holds the value, or an empty text if none does.
+    /// </summary>
+    internal string? InstanceName(object value)
+    {
+        foreach ((_, object known) in Instances)
+        {
+            if (known == value || Resembles(known, value))
+            {
+                return known == value || IsEqualValue(known, value) ? null : NameOfInstance(value);
+            }
+        }
+        return null;
+    }
 
     internal override bool Implies(Shape actual, Template? template) => actual == this || (actual is ObjectShape && TagOf(actual) is not null);
 
@@ -198,7 +215,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             loader.WhenComplete(mark, listener.OnDeserialized);
         }
-        return Instances.Length == 0 ? value : InstanceLike(value);
+        return Instances.Length == 0 || place.Instance == "" ? value : InstanceLike(value, place.Instance);
     }
 
     private Loaded ReadField(Loader loader, object value, int at, bool isMade, bool isKept)
@@ -262,11 +279,22 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         }
     }
 
-    private object InstanceLike(object value)
+    private string NameOfInstance(object value) => Array.Find(Instances, one => one.Value == value).Name ?? "";
+
+    /// <summary>Compares only texts, numbers and the like, so that a save stays quick.</summary>
+    private bool Resembles(object known, object value) => Array.TrueForAll(Fields, one =>
+        one.Shape is not LeafShape || one.Info.GetValue(known) is not ((string or ValueType) and var own) || own.Equals(one.Info.GetValue(value)));
+
+    private bool IsEqualValue(object known, object value) =>
+        IsImmutable && HasEquals && Array.TrueForAll(Fields, one => Equals(one.Info.GetValue(known), one.Info.GetValue(value)));
+
+    /// <summary>The values decide if the checkpoint names no static field, or one that this build has renamed.</summary>
+    private object InstanceLike(object value, string? name)
     {
         bool IsSame(Field one, object known) => (one.Info.GetValue(known), one.Info.GetValue(value)) is var (own, read)
-            && (Equals(own, read) || (own is not (string or ValueType) && Digester.Of(own, one.Shape) == Digester.Of(read, one.Shape)));
-        return Array.Find(Instances, known => Fields.All(one => IsSame(one, known))) ?? value;
+            && (Equals(own, read) || Digester.Of(own, one.Shape) == Digester.Of(read, one.Shape));
+        bool Fits(object known) => Resembles(known, value) && Fields.All(one => IsSame(one, known));
+        return Array.Find(Instances, one => one.Name == name && Fits(one.Value)).Value ?? Array.Find(Instances, one => Fits(one.Value)).Value ?? value;
     }
 
     private int IndexOf(Tokens tokens, int expected)

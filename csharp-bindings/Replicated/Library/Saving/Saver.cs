@@ -44,6 +44,8 @@ internal sealed class Saver : Walk
     /// <summary>An item of a shared array may refer to that array, which therefore has to exist first.</summary>
     private static JsonEncodedText Length { get; } = Raw("<length>");
 
+    private static JsonEncodedText Static { get; } = Raw("<static>");
+
     internal static void Save(object? data, Shape shape, Stream stream)
     {
         // The factory may give the data a comparer that has no saved form. It does so for a load too.
@@ -100,8 +102,9 @@ internal sealed class Saver : Walk
         // Another place of a shared collection may demand its exact type.
         bool namesKind = !declared.Implies(shape, template) || (id != 0 && shape is CollectionShape && shape != declared);
         bool namesComparer = shape is CollectionShape && !AreAlike(order, template?.Comparer);
+        string? instance = (shape as ObjectShape)?.InstanceName(value);
         // Without a wrapper of its own, a view would be given that of its collection.
-        bool isWrapped = id != 0 || namesKind || namesComparer || (isExtended && shape is ViewShape);
+        bool isWrapped = id != 0 || namesKind || namesComparer || instance is not null || (isExtended && shape is ViewShape);
         if (isWrapped)
         {
             Extend();
@@ -123,6 +126,10 @@ internal sealed class Saver : Walk
             {
                 Json?.WritePropertyName(Names.Comparer);
                 Write(order is null ? null : SavedForm(order) ?? throw Refusal(shape.Type, ComparerCure), Shape.Of(typeof(object)));
+            }
+            if (instance is not null)
+            {
+                Json?.WriteString(Static, instance);
             }
             Json?.WritePropertyName(Names.Value);
         }

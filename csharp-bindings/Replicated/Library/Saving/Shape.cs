@@ -129,7 +129,8 @@ internal sealed record Template(Shape Shape, object? Comparer, bool IsOwn);
 /// <param name="Template">What a constructor would put there.</param>
 /// <param name="Id">The number by which other places name the value, or 0.</param>
 /// <param name="ComparerMark">If the checkpoint names a comparer, the count of open references before that comparer was read.</param>
-internal readonly record struct Place(object? Made, Template? Template, int Id = 0, int? ComparerMark = null);
+/// <param name="Instance">See <see cref="ObjectShape.InstanceName"/>.</param>
+internal readonly record struct Place(object? Made, Template? Template, int Id = 0, int? ComparerMark = null, string? Instance = null);
 
 /// <summary>A type of which only null can be saved.</summary>
 internal sealed class UnsavableShape(Type type, string flaw) : Shape(type)
