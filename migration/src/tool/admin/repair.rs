@@ -87,7 +87,7 @@ fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
     let (own, theirs) = (chosen.service.as_ref()?.state.as_ref()?, other.service.as_ref()?.state.as_ref()?);
     Some(
         own.digest_scheme == theirs.digest_scheme
-            && (theirs.digest_since..=version(other)).contains(&own.digest_since),
+            && (theirs.digest_since..=version(other)).contains(&own.digest_since.max(own.set_version)),
     )
 }
 

@@ -44,7 +44,7 @@ pub struct DigestRecord {
     pub decree: Decree,
     /// The digest.
     pub digest: u64,
-    /// The oldest version of the service that computes this digest.
+    /// The oldest version of the service that computes this digest, or the version of the set if that is higher.
     pub since: u32,
     /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
     pub scheme: u32,

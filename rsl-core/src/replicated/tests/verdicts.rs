@@ -1,4 +1,5 @@
 //! Builds of a service that disagree, rollbacks, and the operator's choice of a state.
+// Long file: the schedules share the builds, and the sets that install them.
 
 use std::marker::PhantomData;
 use std::path::PathBuf;
@@ -22,9 +23,11 @@ struct Build {
     /// What it adds to a rare command.
     mistake: u64,
     digest_time: Duration,
+    /// The setting `digest_since_version`. Only a state in memory gets it.
+    digest_since: u32,
 }
 
-const OLD: Build = Build { version: 1, mistake: 0, digest_time: Duration::ZERO };
+const OLD: Build = Build { version: 1, mistake: 0, digest_time: Duration::ZERO, digest_since: 0 };
 const NEW: Build = Build { version: 2, ..OLD };
 const WRONG: Build = Build { mistake: 1000, ..NEW };
 /// Its digest is too slow for the check of a store at the start.
@@ -198,6 +201,7 @@ impl InMemory {
         let settings = Settings::new(&self.place.0, &(member + 1).to_string(), &self.members).unwrap();
         let settings =
             settings.wait_for_all_founders().config(|config| config.max_checkpoints(1).max_logs(1));
+        let settings = settings.setup(move |setup| setup.digest_since_version(build.digest_since));
         self.running[member] = Some(Replicated::start(settings, move || Sum(0, build)).await.unwrap());
     }
 
@@ -336,6 +340,17 @@ async fn an_outdated_member_stops_alone_and_keeps_its_vote() {
     set.write(0, 1).await;
     assert_eq!(set.at(0).read(|sum| sum.0).await, Ok(14));
     assert!(set.at(2).write_anywhere(&1, Duration::from_secs(1)).await.unwrap_err().is_not_executed());
+}
+
+/// A rollback replaces the program, but may leave the settings of the withdrawn build [V7-58].
+#[tokio::test(flavor = "multi_thread")]
+async fn the_setting_of_a_withdrawn_build_exempts_no_member_from_the_digests() {
+    let mut set = InMemory::start(3, OLD).await;
+    set.stop(2).await;
+    set.write(0, RARE).await;
+    set.install(2, Build { mistake: 7, digest_since: NEW.version, ..OLD }).await;
+    set.until_says(&[2], "than the members have agreed on: it neither serves nor leads").await;
+    choose(&[set.at(0), set.at(1), set.at(2)], |sum| sum.0, RARE).await;
 }
 
 /// The result of a command depends on something that has changed since, and the service declares no versions [V7-58].

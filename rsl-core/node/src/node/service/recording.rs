@@ -29,6 +29,9 @@ pub(super) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
 impl<'a> Voter<'a> {
     fn new(kind: Option<DigestKind>, state: &StateReport, digests: &'a [(Decree, u64)]) -> Option<Voter<'a>> {
         let kind = kind.filter(|_| state.is_sound)?;
+        // No member runs a build below the version of the set. A record with a lower version would exempt a member whose
+        // `digest_since_version` is left over from a withdrawn build.
+        let kind = DigestKind { since: kind.since.max(state.set_version), ..kind };
         Some(Voter { kind, build: kind.version.max(state.applied_by), is_chosen: state.is_chosen, digests })
     }
 
