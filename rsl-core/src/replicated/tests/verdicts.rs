@@ -25,9 +25,11 @@ struct Build {
     digest_time: Duration,
     /// The setting `digest_since_version`. Only a state in memory gets it.
     digest_since: u32,
+    digest_fails: bool,
 }
 
-const OLD: Build = Build { version: 1, mistake: 0, digest_time: Duration::ZERO, digest_since: 0 };
+const OLD: Build =
+    Build { version: 1, mistake: 0, digest_time: Duration::ZERO, digest_since: 0, digest_fails: false };
 const NEW: Build = Build { version: 2, ..OLD };
 const WRONG: Build = Build { mistake: 1000, ..NEW };
 /// Its digest is too slow for the check of a store at the start.
@@ -66,6 +68,9 @@ impl Application for Sum {
 impl StateDigest for Sum {
     fn digest(&self) -> StoreResult<u64> {
         std::thread::sleep(self.1.digest_time);
+        if self.1.digest_fails {
+            return Err("no such column".into());
+        }
         Ok(self.0)
     }
 }
@@ -351,6 +356,20 @@ async fn the_setting_of_a_withdrawn_build_exempts_no_member_from_the_digests() {
     set.install(2, Build { mistake: 7, digest_since: NEW.version, ..OLD }).await;
     set.until_says(&[2], "than the members have agreed on: it neither serves nor leads").await;
     choose(&[set.at(0), set.at(1), set.at(2)], |sum| sum.0, RARE).await;
+}
+
+/// [V7-58]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_member_whose_digest_fails_is_not_ready() {
+    let mut set = InMemory::start(3, OLD).await;
+    set.install(2, Build { digest_fails: true, ..NEW }).await;
+    until(|| findings(set.at(2)).service.is_some_and(|report| report.reproduced.is_none())).await;
+    // The checkpoint gives the member a reason and the time to judge its readiness again.
+    set.write(2, 5).await;
+    set.checkpoint().await;
+    until(|| bindings::health(set.at(2)).not_ready.concat().contains("has yet to reproduce")).await;
+    set.install(2, NEW).await;
+    set.until_ready(&[2]).await;
 }
 
 /// The result of a command depends on something that has changed since, and the service declares no versions [V7-58].

@@ -92,7 +92,7 @@ impl Service {
             && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
         let cannot_agree = is_first_needed || self.connected.iter().any(gives_none);
         shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
-        self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree;
+        self.is_unconfirmed = !is_given && shared.digest_kind().is_some() && !cannot_agree;
     }
 
     /// Returns a message for the operator while this upgraded member has yet to match an agreed digest. A rolling upgrade must wait for
