@@ -56,7 +56,7 @@ pub struct Files {
     log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
-    /// The checkpoints that were skipped at startup in favour of an older one. A restart would skip them again.
+    /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart would skip them again.
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
@@ -163,9 +163,7 @@ impl Files {
         checkpoint: Option<Decree>,
         timer: Arc<dyn Timer>,
     ) -> Files {
-        let listing = checkpoint
-            .and_then(|_| Listing::read(&**directory.disk(), directory.path()).ok())
-            .unwrap_or_default();
+        let listing = Listing::read(&**directory.disk(), directory.path()).unwrap_or_default();
         let skipped =
             listing.checkpoints.iter().copied().filter(|decree| Some(*decree) > checkpoint).collect();
         let newest = checkpoint.and_then(|decree| {

@@ -56,7 +56,7 @@ impl<T> MakingRoom<'_, T> {
             self.unchecked = 0;
             // Continue even if no space can be freed. A checkpoint may use the reserved space, because completing it makes older files
             // deletable.
-            self.files.make_room(bytes as u64);
+            while !self.files.make_room(bytes as u64) && self.files.delete_withdrawn_checkpoint() {}
         }
     }
 }

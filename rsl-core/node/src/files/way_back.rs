@@ -62,6 +62,23 @@ impl Files {
         }
     }
 
+    /// Deletes one checkpoint that was saved during an upgrade and skipped at startup. Returns false if there is none. The newest skipped
+    /// checkpoint stays, because the newer build may return, and its header may be the only record of a promise.
+    pub(super) fn delete_withdrawn_checkpoint(&self) -> bool {
+        let Some((_newest, older)) = self.skipped.split_last() else { return false };
+        let disk = &**self.directory.disk();
+        for &decree in older.iter().filter(|decree| Some(**decree) > self.current_checkpoint()) {
+            let path = self.checkpoint_path(decree);
+            let is_marked = CheckpointReader::open(disk, &path)
+                .is_ok_and(|mut state| saved_by(&mut state).is_ok_and(|build| build > 0));
+            if is_marked && disk.remove(&path).is_ok() {
+                tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early");
+                return disk.sync_dir(self.directory.path()).is_ok();
+            }
+        }
+        false
+    }
+
     /// Records that another member fetches the log from this decree on.
     pub fn note_sending_votes(&self, from: Decree) {
         if from < self.index.oldest() && self.offered().is_some() {
@@ -272,6 +289,24 @@ mod tests {
         assert_eq!(offered(&files), None);
         files.note_sending_votes(EARLIER.next());
         assert!(!files.take_scrub_request());
+    }
+
+    /// [V7-63]
+    #[test]
+    fn the_checkpoints_of_a_withdrawn_build_make_room_for_a_new_one() {
+        let (disk, mut files) = start(Build(1));
+        let (unmarked, marked) = (Decree(4), Decree(5));
+        for (original, copy) in [(EARLIER, unmarked), (NEWER, marked)] {
+            disk.put(&files.checkpoint_path(copy), &disk.get(&files.checkpoint_path(original)).unwrap());
+        }
+        files.skipped = vec![unmarked, marked, NEWER];
+        let left_by_a_save = || {
+            files.making_room(std::io::sink()).write_all(b"a state").unwrap();
+            Listing::read(&disk, files.directory.path()).unwrap().checkpoints
+        };
+        assert_eq!(left_by_a_save(), [EARLIER, unmarked, marked, NEWER]);
+        disk.set_full(true);
+        assert_eq!(left_by_a_save(), [EARLIER, unmarked, NEWER]);
     }
 
     /// [HARD-399]
