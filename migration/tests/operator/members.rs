@@ -316,6 +316,20 @@ fn a_checkpoint_covers_what_a_legacy_successor_has_acknowledged() {
     assert_has(&result.unwrap_err(), "member 101 has not saved yet");
 }
 
+/// The tool cannot tell members that are down from members that continue behind a partition.
+#[test]
+fn a_checkpoint_needs_a_primary_that_still_has_its_majority() {
+    let mut set = Set::with(3, &["--admin=socket", "--majority-timeout=200s"]);
+    let primary = set.write();
+    let named = set.dir(primary);
+    let id = set.members[primary].id.clone();
+    let run = |timeout: &str| rsl(&["checkpoint", text(&named), "--on", &id, "--timeout", timeout]);
+    set.cluster.kill((primary + 1) % 3);
+    run("1m").unwrap();
+    set.cluster.kill((primary + 2) % 3);
+    run("5s").unwrap_err();
+}
+
 #[test]
 fn a_primary_that_legacy_members_have_left_ends_no_transfer() {
     let result = at_a_primary_that_legacy_members_have_left("transfer", &["101"]);

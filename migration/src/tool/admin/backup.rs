@@ -1,5 +1,6 @@
 //! `rsl checkpoint` and `rsl backup`.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -56,12 +57,22 @@ impl CheckpointArgs {
             .filter(|status| matches!(status.state, PRIMARY | SECONDARY))
             .map(|status| status.header.decree)
             .fold(known, Ord::max);
+        let is_confirmed = set.members.has_majority(|id| has_reachable_primary(&all, id));
+        let saved = self.save_anywhere(set, &primary, decree)?;
+        if !is_confirmed && let Primary::Ours(primary) = &primary {
+            await_commit(set, primary)?;
+        }
+        Ok(saved)
+    }
+
+    /// Has the named member, or else a suitable one, save the state after `decree` or a later one.
+    fn save_anywhere(&self, set: &mut Set, primary: &Primary, decree: Decree) -> Result<Contact, String> {
         if let Some(id) = self.on {
             return save(set, id, decree, true);
         }
         let mut attempts = set.members.nodes.len().max(1);
         loop {
-            let saver = match &primary {
+            let saver = match primary {
                 Primary::Ours(primary) => saver(set, Some(primary))
                     .map_err(|why| format!("{why}; --on {} has the primary save", primary.id())),
                 Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
@@ -85,6 +96,31 @@ fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a De
         .filter(|said| said.primary == said.member || said.unready.is_empty())
         .map(|said| said.passed)
         .fold(primary.acknowledged(), Ord::max)
+}
+
+/// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its own answer is enough.
+fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
+    let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
+    match all.get(&member.map_or(id, |member| member.said.primary)) {
+        Some(Ok(_)) => true,
+        Some(Err(why)) => why.contains(RUNS_LEGACY),
+        None => false,
+    }
+}
+
+/// Waits until `primary` has committed another entry, because the members that this machine does not reach may have replaced it. Even an
+/// idle set has such an entry, because a checkpoint contains the entry that follows its state.
+fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
+    let id = primary.id();
+    set.wait(READY_TIMEOUT, |set| {
+        let now = set.contact(id)?;
+        if now.leads() && now.said.passed > primary.said.passed {
+            return Ok(Step::Done(()));
+        }
+        Ok(Step::Waits(format!(
+            "no majority confirms that member {id} still leads, so the checkpoint may lack acknowledged requests: repeat the command"
+        )))
+    })
 }
 
 /// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
