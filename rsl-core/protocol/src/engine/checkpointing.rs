@@ -20,6 +20,7 @@ use crate::wire::LogRange;
 /// The delay before retrying after a checkpoint could not be saved [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
 /// A secondary gives up its permission to save a checkpoint if it is not saving and its execution has made no progress for this long.
+/// It also does so if a write to its log takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Secondaries take turns saving checkpoints. A secondary gives up its turn once its save has exceeded both this time and twice the
 /// duration of its last successful save. The save itself continues.
@@ -289,11 +290,13 @@ impl Checkpointing {
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
         }
-        // Members take turns saving checkpoints. Without these timeouts, a member whose application hangs would keep its turn for ever, and
-        // no member could delete its logs.
+        // Members take turns saving checkpoints. Without these timeouts, a member whose application or disk hangs would keep its turn for
+        // ever, and no member could delete its logs.
         let is_overdue =
             self.is_saving() && cx.now.since(self.saving_since) >= SAVE_TIMEOUT.max(2 * self.last_save);
-        let hangs = is_overdue || cx.now.since(self.progress.1) >= STALL_TIMEOUT;
+        let disk_hangs =
+            cx.log.first_pending().is_some_and(|(_, since)| cx.now.since(since) >= STALL_TIMEOUT);
+        let hangs = is_overdue || disk_hangs || cx.now.since(self.progress.1) >= STALL_TIMEOUT;
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 

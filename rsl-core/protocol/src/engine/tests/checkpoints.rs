@@ -135,6 +135,21 @@ fn a_secondary_keeps_its_turn_during_a_long_save_but_not_while_it_hangs() {
     );
 }
 
+#[test]
+fn a_secondary_gives_up_its_turn_while_its_disk_hangs() {
+    let mut replica = small_logs(Parameters { saves_in_turn: true, ..settings(1) });
+    (6..=7).for_each(|decree| accept(&mut replica, decree));
+    replica.hold_disk = true;
+    accept(&mut replica, 8);
+    assert!(saves(&replica).is_empty());
+    let engine = &mut replica.engine;
+    assert!(engine.cx.execution_is_idle());
+    for keeps_turn in [true, false] {
+        engine.cx.now = engine.cx.now + Duration::from_secs(20);
+        assert_eq!(engine.checkpoints.on_turn_to_save(&engine.cx, true), keeps_turn);
+    }
+}
+
 /// The next vote has to be durable before the save starts [XFER-34] [PROTO-29].
 #[test]
 fn a_save_waits_for_the_next_vote() {
