@@ -110,10 +110,17 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     let successor = successors.cycle().nth(facts.failed_handovers);
     let would_lack_primary =
         !votes(wanted, facts.primary) && candidates.iter().all(|member| (facts.is_busy)(*member));
+    // A missing report shows neither that a member could lead, nor that it hears the others.
+    let owes_report = |member: &MemberId| {
+        (facts.takes_wishes)(*member) && !(facts.is_ready)(*member) && !(facts.is_busy)(*member)
+    };
+    let awaits_report =
+        !facts.is_forced && !votes(wanted, facts.primary) && candidates.iter().any(owes_report);
     match (change(next), successor.filter(|_| must_hand_over && !votes(wanted, facts.primary))) {
         _ if !behind.is_empty() => Step::Wait(Obstacle::CatchUp(behind)),
         (Step::Change(_), _) if would_lack_primary => Step::Wait(Obstacle::CatchUp(candidates)),
         (Step::Change(_), Some(successor)) => Step::HandOver(successor),
+        (Step::Change(_), None) if awaits_report => Step::Wait(Obstacle::Changing),
         (step, _) => step,
     }
 }

@@ -84,6 +84,29 @@ fn a_primary_stays_until_another_voter_could_lead() {
     assert_eq!(step("1 2 3", "1 2", ["", "1 2 3", "", ""]), change("1 2"));
 }
 
+/// Under load, the acknowledgements of a distant member arrive before its first `MemberNote`.
+#[test]
+fn a_primary_does_not_leave_before_the_next_voters_have_reported() {
+    let step = |wanted, is_forced| {
+        let facts = Facts {
+            primary: node("1").id,
+            has_checkpoint: true,
+            failed_handovers: 0,
+            is_forced,
+            is_list: false,
+            follows: &|_| true,
+            hears: &|_, _| true,
+            is_ready: &|_| false,
+            is_busy: &|_| false,
+            is_early: &|_| false,
+            takes_wishes: &|_| true,
+        };
+        next_step(&lists("1 2 3"), &set(wanted), &facts)
+    };
+    assert_eq!(step("2 3", false), Step::Wait(Obstacle::Changing));
+    assert_eq!([step("2 3", true), step("1 2", false)], [change("2 3"), change("1 2")]);
+}
+
 #[test]
 fn no_step_costs_the_working_majority() {
     assert_eq!(step("1 2 3", "1 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("3"))));
