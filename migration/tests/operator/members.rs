@@ -453,3 +453,26 @@ fn a_primary_leaves_only_when_another_voter_has_taken_over() {
     set.ask(others[1], "canbecome 1");
     remove("120s").unwrap();
 }
+
+/// The members of an idle set answer heartbeats without using their disks [V7-56].
+#[test]
+#[cfg(target_os = "linux")]
+fn a_member_of_an_idle_set_counts_only_if_it_can_write() {
+    let mut set = Plan::new(3, &["--new-service", "--admin", "socket"]).start(&ours());
+    let primary = set.write();
+    let named = set.dir(primary);
+    let sound = set.members[(primary + 1) % 3].id.clone();
+    let broken = (primary + 2) % 3;
+    let list = || rsl(&["member", "list", text(&named), "--json"]).unwrap();
+    set.until("the set is idle", |_| {
+        let before = list();
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        list() == before
+    });
+    let pid = set.cluster.host(broken).pid().unwrap().to_string();
+    output(Command::new("prlimit").args(["--pid", &pid, "--fsize=0", "--core=0"])).unwrap();
+    let why = rsl(&["member", "remove", text(&named), &sound, "--timeout", "1m"]).unwrap_err();
+    assert_has(&why, "the new set would have no majority");
+    set.cluster.kill(broken);
+    set.write();
+}

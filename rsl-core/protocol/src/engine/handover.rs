@@ -93,6 +93,10 @@ impl Handover {
         self.needs_vote
     }
 
+    pub(super) const fn request_vote(&mut self) {
+        self.needs_vote = true;
+    }
+
     pub(super) const fn on_proposal(&mut self) {
         self.needs_vote = false;
     }

@@ -179,6 +179,8 @@ pub enum Event {
     ExcusesLag(bool),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
+    /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can write their logs [V7-56].
+    NeedsVote,
 }
 
 /// What the application or the host requests.

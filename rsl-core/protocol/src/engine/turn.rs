@@ -147,6 +147,7 @@ impl Engine {
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
+            Event::NeedsVote => self.handover.request_vote(),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // A stopped engine must produce no effects, so it ignores the events below.

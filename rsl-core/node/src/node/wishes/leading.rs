@@ -23,6 +23,8 @@ const HANDOVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(3), Duration
 type Term = (u32, Ballot);
 /// The sequence number of the last `MemberNote` received from each member.
 type Rounds = Vec<(MemberId, u64)>;
+/// The newest acknowledgement of each member.
+type Votes = Vec<(MemberId, PeerVote)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
@@ -33,9 +35,9 @@ pub(super) struct Leading {
     /// since the start.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
-    /// The moment at which the next step of the membership change became due. A member counts as alive only if it has replied since then,
-    /// because it may have crashed just before.
-    due_since: Option<Moment>,
+    /// The moment at which the next step of the membership change became due, and the acknowledgements at that moment. A member counts as
+    /// alive only if it has acknowledged a further entry since then, because it may have crashed just before, or its disk may have failed.
+    due_since: Option<(Moment, Votes)>,
     handover: Option<Handover>,
 }
 
@@ -128,7 +130,7 @@ impl Leading {
         cx: &mut Context,
         poll: &Poll<'_>,
         offer: Option<&WishOffer>,
-        due_since: Option<Moment>,
+        due_since: Option<(Moment, Votes)>,
     ) -> Obstacle {
         let Poll { now, own, status, lists, notes, peers, .. } = *poll;
         let (term, wanted) =
@@ -166,8 +168,9 @@ impl Leading {
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
             takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
         };
-        let (step, since) =
-            (next_step(lists, wanted, &facts), due_since.unwrap_or_else(|| notes.moment(now, status)));
+        let step = next_step(lists, wanted, &facts);
+        let (since, earlier_votes) =
+            due_since.unwrap_or_else(|| (notes.moment(now, status), status.votes.clone()));
         if let Step::Change(nodes) = &step
             && !is_forced
             && !cx.core.is_pipelining()
@@ -186,12 +189,25 @@ impl Leading {
                 Obstacle::Changing
             };
         }
-        let lives =
-            |member| (facts.follows)(member) && (is_forced || notes.has_followed(status, member, since));
+        let has_written = |member: MemberId| {
+            let decree = |all: &[(MemberId, PeerVote)]| {
+                all.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote.decree)
+            };
+            member == own || decree(&status.votes) > decree(&earlier_votes)
+        };
+        let lives = |member| {
+            (facts.follows)(member)
+                && (is_forced || (notes.has_followed(status, member, since) && has_written(member)))
+        };
         if !matches!(step, Step::Wait(_))
             && next_step(lists, wanted, &Facts { follows: &lives, ..facts }) != step
         {
-            self.due_since = Some(since);
+            // An idle set writes no entry by itself.
+            if status.accepted.decree == since.accepted {
+                cx.events.push(Event::NeedsVote);
+                cx.wants_links = true;
+            }
+            self.due_since = Some((since, earlier_votes));
             return Obstacle::Changing;
         }
         // The target member list is stored in the configuration cookie only if every member's release supports that. An earlier release

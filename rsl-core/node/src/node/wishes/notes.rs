@@ -19,7 +19,7 @@ const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 pub(super) struct Moment {
     round: u64,
     at: Instant,
-    accepted: Decree,
+    pub(super) accepted: Decree,
 }
 
 #[derive(Debug)]
