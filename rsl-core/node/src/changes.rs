@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::engine::{Absence, Probe, Status};
-use crate::node::is_same_place;
+use crate::node::{is_same_place, stays_reachable};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::{Announcement, VotingStatus};
@@ -128,7 +128,8 @@ impl Change {
     /// Returns whether `node` is already a member at the same address.
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
-        self.present.get(node.id).is_some_and(|known| is_same_place(known, node))
+        let stays = if self.check == Check::Moved { stays_reachable } else { is_same_place };
+        self.present.get(node.id).is_some_and(|known| stays(known, node))
     }
 
     /// Returns the members whose address changes, each with its old address. The result is empty unless `check` is `Check::Moved`.

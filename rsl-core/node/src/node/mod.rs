@@ -51,6 +51,7 @@ use self::member::Member;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::MetadataWrite;
 pub use self::service::{Order, ServiceStatus};
+pub(crate) use self::wishes::stays_reachable;
 pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_same_place, named_by};
 use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};
 use crate::shared::NodeState;

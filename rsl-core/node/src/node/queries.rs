@@ -3,7 +3,9 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_same_place, readiness};
+use super::{
+    Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_same_place, readiness, stays_reachable,
+};
 use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
 use crate::shared::{NodeState, Refused};
@@ -210,12 +212,10 @@ pub(super) fn questions_for(
         MemberSet { nodes: nodes.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
             .verify(version)?;
     }
+    // Only a move drops the IP address of a member. A list that omits it keeps it.
+    let stays = if matches!(edit, Edit::Move(_)) { stays_reachable } else { is_same_place };
     nodes.retain(|node| {
-        !wanted
-            .iter()
-            .chain([&members])
-            .filter_map(|list| list.get(node.id))
-            .any(|known| is_same_place(known, node))
+        !wanted.iter().chain([&members]).filter_map(|list| list.get(node.id)).any(|known| stays(known, node))
     });
     // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a non-voting member.
     let longest = MAX_HOST_NAME - NON_VOTING.len();

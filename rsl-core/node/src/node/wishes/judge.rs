@@ -201,6 +201,12 @@ pub fn is_same_place(one: &Node, other: &Node) -> bool {
         && (one.rsl_port, one.effective_learn_port()) == (other.rsl_port, other.effective_learn_port())
 }
 
+/// Whether all who reach a member at `old` also reach it at `new`. That is not known if `new` drops the IP address, because the host name
+/// may never have been looked up.
+pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
+    is_same_place(old, new) && (old.ip.is_unspecified() || !new.ip.is_unspecified())
+}
+
 /// Whether two members have the same address, spelled the same way. It does not matter whether they vote.
 pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
     is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())

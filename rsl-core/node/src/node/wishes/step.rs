@@ -1,6 +1,6 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
 
-use super::judge::{Lists, is_same_entry, is_same_place, votes};
+use super::judge::{Lists, is_same_entry, stays_reachable, votes};
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 
@@ -46,7 +46,7 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     let is_sole_voter = |member: MemberId| present.voters().all(|node| node.id == member);
     let works = |set: &MemberSet, member| {
         let stays =
-            present.get(member).zip(set.get(member)).is_some_and(|(old, new)| is_same_place(old, new));
+            present.get(member).zip(set.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
         (facts.follows)(member) && (stays || is_sole_voter(member))
     };
     // Protocol version 3 stores a port of the application for each member, which the encoding of the wanted list lacks.
@@ -150,7 +150,7 @@ fn obstacle(
     facts: &Facts<'_>,
 ) -> Option<Obstacle> {
     let stays =
-        |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && is_same_place(old, new));
+        |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && stays_reachable(old, new));
     let are_in_touch = |one, other| {
         one == other
             || [one, other].contains(&facts.primary)

@@ -5,16 +5,21 @@ use std::sync::Arc;
 use super::Wishes;
 use super::judge::{Lists, Misfit, edited, is_met, is_same_place};
 use super::step::{Facts, Step, needs_known_releases, next_step};
-use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
+use crate::node::queries::questions_for;
+use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion};
 use crate::wire::admin::{Edit, MAX_LISTED};
 use crate::wire::{MemberNote, Obstacle};
 
-/// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address.
+/// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has a host name too, and "4hu"
+/// has only that name.
 fn node(word: &str) -> Node {
-    let (id, ip) =
-        (word[..1].parse().unwrap(), [10, 0, word.contains('m').into(), word.as_bytes()[0]].into());
+    let id = word[..1].parse().unwrap();
+    let ip: [u8; 4] =
+        if word.contains('u') { [0; 4] } else { [10, 0, word.contains('m').into(), word.as_bytes()[0]] };
+    let name = if word.contains('h') { "a.example" } else { "" };
     let app_port = u16::from(word.contains('a'));
-    Node { id, ip, rsl_port: 1, learn_port: 0, app_port, host_name: "".into() }.voting(!word.contains('n'))
+    Node { id, ip: ip.into(), rsl_port: 1, learn_port: 0, app_port, host_name: name.into() }
+        .voting(!word.contains('n'))
 }
 
 fn set(text: &str) -> MemberSet {
@@ -155,6 +160,19 @@ fn a_move_comes_first() {
     assert_eq!(step("1 + 2n > 1 2", "1m 2", ["2", "2", "", ""]), change("1m 2n"));
     assert_eq!(step("1 2 3", "1 2m 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("2 3"))));
     assert_eq!(step("1 2 3", "1 2m 3m", ["3", "", "", ""]), change("1 2 3m"));
+}
+
+#[test]
+fn a_member_that_keeps_only_its_host_name_moves() {
+    assert_eq!(step("1 2h 3", "1 2hu 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("2 3"))));
+    assert_eq!(step("1 2h 3", "1 2hu 3", ["", "", "", ""]), change("1 2hu 3"));
+    assert_eq!(step("1 2hu 3", "1 2h 3", ["3", "", "", ""]), change("1 2h 3"));
+    let asked = |edit: Edit| {
+        let change = questions_for(lists("1 2h 3").shown(None), ProtocolVersion::V6, &edit, false).unwrap();
+        (change.members.nodes.len(), change.left_behind().count())
+    };
+    assert_eq!(asked(Edit::Move(node("2hu"))), (1, 1));
+    assert_eq!(asked(Edit::Set(set("1 2hu 3").nodes)), (0, 0), "a list keeps the IP address");
 }
 
 #[test]
