@@ -163,12 +163,14 @@ fn spelt(members: &MemberSet, node: &Node) -> Node {
     members.get(node.id).filter(|known| describes(node, known)).unwrap_or(node).voting(node.is_voting())
 }
 
-/// Whether `given` is the address of `known`, and gives it no other host name.
+/// Whether `given` is the address of `known`, and gives it no other host name or IP address.
 fn describes(given: &Node, known: &Node) -> bool {
     let name = given.host();
     let has_name = !name.is_empty() && name != given.ip.to_string().as_bytes();
     is_same_place(known, given)
-        && (!has_name || given.ip.is_unspecified() || name.eq_ignore_ascii_case(known.host()))
+        && (!has_name
+            || given.ip.is_unspecified()
+            || (given.ip == known.ip && name.eq_ignore_ascii_case(known.host())))
 }
 
 /// Checks a list of wanted members for errors that do not depend on the present set.

@@ -280,3 +280,11 @@ fn a_list_changes_the_host_name_beside_an_ip_address() {
         assert_eq!(is_met(&present, &edit), stored == "a.example");
     }
 }
+
+#[test]
+fn a_list_adds_an_ip_address_to_a_host_name() {
+    let edit = Edit::Set(set("1h").nodes);
+    assert_eq!(edited(&set("1hu"), &edit), Ok(set("1h")));
+    assert!(!is_met(&set("1hu"), &edit));
+    assert_eq!(edited(&set("1h"), &Edit::Set(set("1hu").nodes)), Ok(set("1h")));
+}
