@@ -155,6 +155,23 @@ static class TypeTests
     }
 
     [Test]
+    static void TheExtendedJsonOfRelease120Loads()
+    {
+        Holder<Extended> holder = new();
+        holder.Load(new MemoryStream("""
+            RSLJSON2{"First":{"<id>":1,"<length>":1,"<value>":[1]},"Second":{"<ref>":1},
+            "Names":{"<comparer>":{"<kind>":"System.String","<value>":"OrdinalIgnoreCase"},"<value>":["a"]},
+            "Any":{"<kind>":"System.Int64","<value>":5},"Seats":[{"Key":{"Row":"b","Number":2},"Value":3}],
+            "Cart":{"<static>":"","<value>":{"Lines":[]}}}
+            """u8.ToArray()));
+        Extended data = holder.Data;
+        Check(data.First is [1] && data.First == data.Second);
+        Check(data.Names!.Contains("A") && data.Any is 5L);
+        Equal(3, data.Seats![new("b", 2)]);
+        Check(data.Cart is not null && data.Cart != Cart.Empty);
+    }
+
+    [Test]
     static void AReadOnlyViewStillShowsItsCollection()
     {
         List<int> list = [1];
@@ -485,6 +502,21 @@ static class TypeTests
         private Currency(string code) => Code = code;
 
         public string Code { get; }
+    }
+
+    sealed class Extended
+    {
+        public int[]? First { get; set; }
+
+        public int[]? Second { get; set; }
+
+        public HashSet<string>? Names { get; set; }
+
+        public object? Any { get; set; }
+
+        public Dictionary<Seat, int>? Seats { get; set; }
+
+        public Cart? Cart { get; set; }
     }
 
     sealed class Cart

@@ -189,6 +189,17 @@ mod tests {
         }
     }
 
+    /// Release 1.2.0 writes these bytes into a store that contradicts the log.
+    #[test]
+    fn a_stored_verdict_keeps_its_bytes() {
+        let (decree, digest) = (4_u64.to_le_bytes(), 5_u64.to_le_bytes());
+        let head =
+            [&b"RSLNOTE2"[..], &[0; 36], &[2, 0, 0, 0], &decree, &digest, &[3, 0, 0, 0], &[1]].concat();
+        let record = Some(DigestRecord { decree: Decree(4), digest: 5, since: 3, ..DigestRecord::default() });
+        let verdict = StoredVerdict { applied_by: 2, record, is_contradicted: true, is_certain: true };
+        assert_eq!(read_verdict(&head).unwrap(), verdict);
+    }
+
     /// [V7-58]
     #[test]
     fn a_verdict_is_stored_with_the_position() {
