@@ -313,7 +313,9 @@ impl Learner {
         }
         if !usable.is_empty() {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
-            let Some(best) = self.silent.best(fresh, may_come) else { return Ok(RoundOutcome::Undecided) };
+            let Some(best) = self.silent.best(cx, fresh, may_come) else {
+                return Ok(RoundOutcome::Undecided);
+            };
             let answer = prng.choose(&best).ok_or(usable)?;
             return Ok(RoundOutcome::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
@@ -345,7 +347,7 @@ impl Learner {
         };
         let is_ahead = ahead.iter().any(|answer| fits(&answer));
         let fitting = if is_ahead { ahead } else { answers }.iter().filter(fits).copied().collect();
-        let Some(mut candidates) = self.silent.best(fitting, self.answers.len() < cx.peers.len()) else {
+        let Some(mut candidates) = self.silent.best(cx, fitting, self.answers.len() < cx.peers.len()) else {
             return Some(RoundOutcome::Undecided);
         };
         let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();

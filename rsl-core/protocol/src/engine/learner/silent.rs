@@ -1,9 +1,15 @@
 //! Tracks the members that stopped responding while this replica was fetching from them. They are tried last, because each has already
 //! wasted a receive timeout [XFER-53].
 
+use std::time::Duration;
+
 use super::Answer;
 use crate::engine::context::Context;
 use crate::types::{Instant, MemberId};
+
+/// After a transfer has timed out, the replica waits at least this long for a better source. The first status rounds can be shorter than
+/// one write to a disk, and asking the same source again may cost another timeout.
+const MIN_WAIT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
@@ -97,11 +103,17 @@ impl SilentSources {
     /// Selects the members to fetch from. Returns the `candidates` that have not timed out in an earlier fetch. If all have timed out,
     /// returns the one whose timeout is oldest. Returns `None` if the caller should wait for a better source. `may_come` is true if more
     /// status replies may arrive.
-    pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
+    pub(super) fn best(
+        &mut self,
+        cx: &Context,
+        mut candidates: Vec<Answer>,
+        may_come: bool,
+    ) -> Option<Vec<Answer>> {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();
         candidates.retain(|answer| rank(answer) == best);
-        if may_come && best > self.wait.last_round {
+        let is_early = best.is_some() && self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);
+        if may_come && (best > self.wait.last_round || is_early) {
             self.wait.this_round = best;
             return None;
         }

@@ -151,3 +151,19 @@ fn the_status_names_the_first_decree_that_is_served() {
         assert_eq!(replica.engine.status().log_range.min_decree_in_log, Decree(first));
     }
 }
+
+/// The other member may answer only after a write to its disk [XFER-53].
+#[test]
+fn short_status_rounds_do_not_lead_back_to_a_silent_source() {
+    let (round, held) = (Duration::from_millis(10), at(5, 2, 2));
+    let settings = Parameters { initialize_retry_interval: round, ..settings(1) };
+    let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
+    let (id, ..) = offer(&mut replica, 2, 0).unwrap();
+    replica.give(vec![votes(id, 7), Event::SourceSilent(id), ended(id)]);
+    for _ in 0..10 {
+        replica.wait(round);
+        assert_eq!(offer(&mut replica, 2, 0), None);
+    }
+    replica.wait(20 * round);
+    assert_eq!(offer(&mut replica, 2, 0).unwrap().1, 2, "it may be the only source");
+}
