@@ -155,6 +155,14 @@ static class TypeTests
     }
 
     [Test]
+    static void AnEnumOrANullTellsAnEarlierValueFromAStaticInstance()
+    {
+        Check(FromJson<Filter>("""{"Rules":[{"Value":"Closed"}]}""") == Filter.Closed);
+        Equal(0, FromJson<Quota>("""{"Limit":0}""").Limit);
+        Check(FromJson<Quota>("""{"Limit":null}""") == Quota.Unlimited);
+    }
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();
@@ -309,6 +317,13 @@ static class TypeTests
         Check(keepsDigest == (saved.Digest() == loaded.Digest()), $"the digest of {typeof(T)} in {start}");
         Check(isPlain is null || isPlain == start.StartsWith('{'), $"the form of {typeof(T)} in {start}");
         return loaded.Data.Value!;
+    }
+
+    static T FromJson<T>(string json)
+    {
+        Holder<Box<T>> holder = new();
+        holder.Load(new MemoryStream(Encoding.UTF8.GetBytes($$"""{"Value":{{json}}}""")));
+        return holder.Data.Value!;
     }
 
     static T Copy<T>(T value, bool? isPlain = true) => Changed<T, T>(value, isPlain: isPlain);
@@ -540,6 +555,15 @@ static class TypeTests
         public ImmutableArray<Box<Status>> Rules { get; }
 
         public static Filter Of(Status status) => new(status);
+    }
+
+    sealed class Quota
+    {
+        public static readonly Quota Unlimited = new(null);
+
+        private Quota(int? limit) => Limit = limit;
+
+        public int? Limit { get; }
     }
 
     sealed record Price

@@ -30,6 +30,7 @@ internal sealed class Digester : Walk
     private Dictionary<ObjectShape, Column[]> columns = [];
     private bool hasMetCycle;
     private long steps;
+    private ulong hashOfNull;
 
     /// <summary>
     /// A field that a later build adds has the same value in all objects of its class. So such a field does not count if the objects differ
@@ -50,6 +51,9 @@ internal sealed class Digester : Walk
         }
         return leavesOut ? new Digester { columns = first.columns }.Run(data, shape) : hash;
     }
+
+    /// <summary>A hash that leaves out no field, and tells null from zero. No log holds it.</summary>
+    internal static ulong OfAllValues(object? data, Shape shape) => new Digester { hashOfNull = 1 }.Run(data, shape);
 
     internal static ulong Mix(ulong one, ulong other)
     {
@@ -96,7 +100,7 @@ internal sealed class Digester : Walk
     {
         if (value is null || IsTooDeep)
         {
-            return 0;
+            return hashOfNull;
         }
         steps++;
         Shape shape = declared.For(value);
