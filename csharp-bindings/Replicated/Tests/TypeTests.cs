@@ -163,6 +163,15 @@ static class TypeTests
     }
 
     [Test]
+    static void AnObjectThatDiffersFromAllStaticInstancesStaysPlainJson()
+    {
+        Cart cart = Cart.New();
+        cart.Lines.Add("a");
+        Check(Copy(cart).Lines is ["a"]);
+        Equal((Status)7, Copy(Filter.Of((Status)7)).Rules[0].Value);
+    }
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();

@@ -93,6 +93,10 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         return null;
     }
 
+    /// <summary>Whether plain JSON would give back a static instance that a program can tell from the value.</summary>
+    internal bool LoadsAsAnother(object value) =>
+        Instances.Length > 0 && InstanceLike(value, null) is var loaded && loaded != value && !IsEqualValue(loaded, value);
+
     internal override bool Implies(Shape actual, Template? template) => actual == this || (actual is ObjectShape && TagOf(actual) is not null);
 
     internal override void Write(object value, Shape declared, Saver saver)
