@@ -172,6 +172,15 @@ static class TypeTests
     }
 
     [Test]
+    static void TheComparerOfASampleDropsNoItemOfAnEarlierCheckpoint()
+    {
+        Folder folder = FromJson<Folder>("""{"IgnoresCase":false,"Names":["a","A"],"Sizes":{"a":1,"A":2}}""");
+        Check(folder is { Names.Count: 2, Sizes.Count: 2 });
+        folder = Copy(new Folder(ignoresCase: true, ["a"]) { Sizes = { ["a"] = 1 } });
+        Check(folder.Names.Contains("A") && folder.Sizes.ContainsKey("A"));
+    }
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();
@@ -501,6 +510,15 @@ static class TypeTests
 
         [JsonIgnore]
         public int Reads { get; set; }
+    }
+
+    sealed class Folder(bool ignoresCase, HashSet<string> names)
+    {
+        public bool IgnoresCase { get; } = ignoresCase;
+
+        public HashSet<string> Names { get; } = new(names, ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
+
+        public Dictionary<string, int> Sizes { get; } = new(ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
     }
 
     sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);

@@ -181,7 +181,7 @@ internal sealed class CollectionShape : Shape
         return sum;
     }
 
-    private CollectionShape Target(Template? template) =>
+    internal CollectionShape Target(Template? template) =>
         Type.IsInterface && template?.Shape is CollectionShape { add: not null } made && made.item == item ? made : Usual;
 
     private Type UsualType() => (Type.Name switch
@@ -258,7 +258,7 @@ internal sealed class CollectionShape : Shape
         : create is null ? ArrayOf(items)
         : create.Invoke(null, [.. create.GetParameters().Select(one => one.ParameterType == Items ? ArrayOf(items) : order)])!;
 
-    private object Fill(object value, List<object?> items)
+    internal object Fill(object value, List<object?> items)
     {
         if (ItemsOf(value).Any())
         {

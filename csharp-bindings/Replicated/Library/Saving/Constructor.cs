@@ -42,6 +42,8 @@ internal sealed class Constructor
         ? Compare(Sample(1), Sample(2))
         : new Template?[shape.Fields.Length];
 
+    internal bool Takes(int field) => Array.Exists(parameters, one => one.Field == field);
+
     /// <summary>Returns false if the constructor has to wait for the fields.</summary>
     internal bool RunWithoutArguments(object value)
     {

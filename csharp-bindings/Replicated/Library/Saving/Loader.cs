@@ -21,12 +21,11 @@ internal sealed class Loader : Walk
     private readonly List<Action> waiting = [];
 
     private readonly object[] own;
-    private readonly bool isExtended;
 
     private Loader(Stream stream, object[] own)
     {
         (Tokens, this.own) = (new(stream), own);
-        isExtended = Tokens.SkipIfThere(Saver.Magic);
+        IsExtended = Tokens.SkipIfThere(Saver.Magic);
     }
 
     /// <summary>Counts the references to unfinished objects.</summary>
@@ -34,7 +33,9 @@ internal sealed class Loader : Walk
 
     internal Tokens Tokens { get; private set; }
 
-    internal bool IsAtWrapper => isExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
+    internal bool IsExtended { get; }
+
+    internal bool IsAtWrapper => IsExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
 
     /// <param name="stream">The checkpoint.</param>
     /// <param name="shape">That of the data.</param>

@@ -208,6 +208,13 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
                 Fields[at].Info.SetValue(value, values[at].Value);
             }
         }
+        foreach (Loaded one in values)
+        {
+            if (one is { Items: { } items, Value: object collection })
+            {
+                ((CollectionShape)Of(collection.GetType())).Fill(collection, items);
+            }
+        }
         for (int at = 0; at < Fields.Length; at++)
         {
             if (values[at].Value is Unsorted items && Fields[at].Info is FieldInfo field)
@@ -228,6 +235,14 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         if (template is { Comparer: object order, Shape: CollectionShape sorted } && !Saver.CanSave(order) && !isWrapped && loader.Tokens.Current != JsonTokenType.Null)
         {
             return new(IsRead: true, new Unsorted(sorted, sorted.ReadItems(loader)), IsWrapped: true, IsComplete: false);
+        }
+        // Release 1.1.0 has saved no comparers. That of a sample may drop or refuse items, so they wait for the one from the constructor.
+        if (!isMade && Constructor.TakesOnlyFields && !loader.IsExtended && loader.Tokens.Current != JsonTokenType.Null
+            && template is { Comparer: object sample, Shape: CollectionShape { CanRefill: true } shape }
+            && (one.Shape as CollectionShape)?.Target(template) == shape)
+        {
+            List<object?> items = shape.ReadItems(loader);
+            return new(IsRead: true, shape.Build(Constructor.Takes(at) ? items : [], sample), IsWrapped: false, IsComplete: true, items);
         }
         // Whoever has made a kept object may have put a shared collection into it.
         object? made = isMade && template is { IsOwn: true } && one.Info.GetValue(value) is object own && (!isKept || loader.Owns(own)) ? own : null;
@@ -317,7 +332,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 /// <param name="Value">The value.</param>
 /// <param name="IsWrapped">The value may be shared, or has a type or comparer of its own.</param>
 /// <param name="IsComplete">It leads to no object that is still being read.</param>
-internal readonly record struct Loaded(bool IsRead, object? Value, bool IsWrapped, bool IsComplete);
+/// <param name="Items">If not null, the value is a collection that gets these items when its owner has all its fields.</param>
+internal readonly record struct Loaded(bool IsRead, object? Value, bool IsWrapped, bool IsComplete, List<object?>? Items = null);
 
 /// <summary>The items of a collection whose comparer only the constructor of its owner can make. That may read the other fields.</summary>
 internal sealed record Unsorted(CollectionShape Shape, List<object?> Items)
