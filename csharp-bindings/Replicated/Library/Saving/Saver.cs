@@ -102,7 +102,7 @@ internal sealed class Saver : Walk
         // Another place of a shared collection may demand its exact type.
         bool namesKind = !declared.Implies(shape, template) || (id != 0 && shape is CollectionShape && shape != declared);
         bool namesComparer = shape is CollectionShape && !AreAlike(order, template?.Comparer);
-        isExtended = isExtended || (Json is null && shape is ObjectShape own && own.LoadsAsAnother(value));
+        isExtended = isExtended || (Json is null && shape is ObjectShape own && !shared.ContainsKey(value) && own.LoadsAsAnother(value));
         // Extended JSON marks every object that resembles a static instance, because a load compares a part of a cycle before it is complete.
         string? instance = isExtended && Json is not null ? (shape as ObjectShape)?.InstanceName(value) : null;
         // Without a wrapper of its own, a view would be given that of its collection.
