@@ -21,9 +21,11 @@ const PACKAGES: [&str; 7] = [
     "rsl-sim",
     "legacy-model",
 ];
-/// A simulation or a test binary that runs this long does not end.
+/// A test binary that runs this long does not end.
 const LIMIT: Duration = Duration::from_secs(300);
-/// What the unmutated tree needs is a fraction of that.
+/// A simulation gets this much more time for each seed. A slow machine needs a fraction of it.
+const LIMIT_PER_SEED: Duration = Duration::from_secs(2);
+/// How often a running command is checked for its end.
 const POLL: Duration = Duration::from_millis(20);
 
 /// A cluster of the profile `swarm` is short and has few kinds of faults, so it takes more of them.
@@ -132,7 +134,8 @@ impl Bench {
         let name = format!("rsl-sim{}", std::env::consts::EXE_SUFFIX);
         let mut command = Command::new(self.build.join("mutants").join(name));
         command.args(["--seeds", &format!("0..{seeds}"), "--profile", profile, "--json", "--no-shrink"]);
-        let Some((status, output)) = self.run(&mut command)? else {
+        let limit = LIMIT + LIMIT_PER_SEED * u32::try_from(seeds)?;
+        let Some((status, output)) = self.run(&mut command, limit)? else {
             return Ok(caught("a seed that does not end", "", None));
         };
         let result: Value = match output.lines().last().map(serde_json::from_str) {
@@ -151,7 +154,7 @@ impl Bench {
         let mut failed = Vec::new();
         for binary in self.test_binaries(which)? {
             let mut command = Command::new(&binary);
-            let Some((status, output)) = self.run(command.args(filter))? else {
+            let Some((status, output)) = self.run(command.args(filter), LIMIT)? else {
                 failed.push("a test that does not end".to_owned());
                 continue;
             };
@@ -196,7 +199,7 @@ impl Bench {
     }
 
     /// Runs a command that was built here, to its end or to the limit (then `None`); gives what it printed.
-    fn run(&self, command: &mut Command) -> Result<Option<(ExitStatus, String)>> {
+    fn run(&self, command: &mut Command, limit: Duration) -> Result<Option<(ExitStatus, String)>> {
         let path = self.tree.with_file_name("output.txt");
         let output = File::create(&path)?;
         command.current_dir(self.tree.join("rsl-core")).stdin(Stdio::null());
@@ -207,7 +210,7 @@ impl Bench {
             if let Some(status) = child.try_wait()? {
                 break status;
             }
-            if started.elapsed() > LIMIT {
+            if started.elapsed() > limit {
                 child.kill()?;
                 child.wait()?;
                 return Ok(None);
