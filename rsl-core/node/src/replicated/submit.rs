@@ -250,7 +250,46 @@ impl Retries {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{self, Read, Write};
+
     use super::*;
+    use crate::replicated::{Batch, Snapshot, Store, Traits};
+    use crate::shared::{MajorityClock, Offset};
+
+    /// An application that never gets a command.
+    struct Idle;
+
+    #[rustfmt::skip]
+    impl Application for Idle {
+        type Answer = Vec<u8>;
+        fn traits(&mut self) -> Traits { Traits::default() }
+        fn loaded(&mut self, _: u32) {}
+        fn digest(&self) -> io::Result<u64> { unreachable!() }
+        fn apply(&mut self, _: Batch<'_, Vec<u8>>) -> io::Result<()> { unreachable!() }
+        fn alarm(&mut self) -> io::Result<Option<Time>> { unreachable!() }
+        fn snapshot(&self) -> io::Result<Option<Snapshot>> { unreachable!() }
+        fn save(&self, _: &mut dyn Write) -> io::Result<()> { unreachable!() }
+        fn load(&mut self, _: &mut dyn Read) -> io::Result<()> { unreachable!() }
+        fn as_store(&mut self) -> Option<&mut dyn Store> { None }
+    }
+
+    /// One of three members is down, so a slow clock stamps the request. The key must survive the jump of the set's time when that member
+    /// returns [V7-62].
+    #[test]
+    fn a_key_counts_its_retention_from_the_latest_clock() {
+        const MINUTE: u64 = 60_000_000;
+        let (slow, right, now) = (Time(10 * MINUTE), Time(70 * MINUTE), Instant(0));
+        let service = ServiceState::default();
+        service.knows_keys.store(true, Ordering::Release);
+        let clock = MajorityClock::among(vec![Offset::of(slow, now)], 1, 2).unwrap();
+        *service.clock.lock() = Some(clock.with_latest(Some(Offset::of(right, now))));
+        let core = Core::new(Idle, None, 0);
+        let key = core.key([1, 2], MINUTE, 1 << 20);
+        assert_eq!(
+            core.admit((0, Kind::Keyed(key)), &service, || (right, now)),
+            Ok((Kind::Keyed(Key { retention: 61 * MINUTE, ..key }), Some(slow)))
+        );
+    }
 
     #[test]
     fn only_a_numbered_write_is_retried_when_it_may_be_executed() {

@@ -360,3 +360,24 @@ impl ServiceState {
         }
     }
 }
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+    use crate::shared::DigestRecord;
+
+    /// A state that only one build computes must not get into a checkpoint [V7-58].
+    #[test]
+    fn a_checkpoint_waits_until_the_state_matches_a_later_digest() {
+        let agreed = 7;
+        for own in [agreed, 8] {
+            let service = ServiceState::default();
+            service.applied.lock().agreement = Agreement::new(Some(DigestKind::default()));
+            assert!(!service.may_publish(Decree(10)));
+            assert_eq!(service.applied.lock().to_cover, Some(Decree(10)), "the member asks for a digest");
+            let record = DigestRecord { decree: Decree(11), digest: agreed, ..DigestRecord::default() };
+            service.applied.lock().agreement.execute(record, Some(own));
+            assert_eq!(service.may_publish(Decree(10)), own == agreed);
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Tests of the entries that are read back from the log.
+//! Tests of the entries that are read back from the log, and of the state that other members can copy.
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::*;
 use crate::engine::SaveRequest;
-use crate::execution::Snapshot;
+use crate::execution::{Recipient, Snapshot};
 use crate::files::Saved;
 use crate::shared::{CallbackLock, RequestQueue};
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
@@ -22,7 +22,7 @@ impl Host for Machine {
     fn execute(&self, _: &Vote, _: &mut dyn FnMut() -> Cookie) -> bool { unreachable!() }
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> { unreachable!() }
     fn save(&self, _: &mut dyn Write) -> SaveAnswer { unreachable!() }
-    fn snapshot(&self) -> io::Result<Option<Snapshot>> { unreachable!() }
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> { Ok(None) }
     fn notify(&self, _: Notification) {}
 }
 
@@ -53,4 +53,20 @@ fn an_entry_that_was_not_committed_ends_the_replica() {
     let executor = Executor { state: &state, host: &host, driver: &host };
     executor.perform(Step::ReadBack(Decree(1), Decree(1)), &host, Instant(0));
     assert!(matches!(host.1.take(), Some(StopReason::LogFailed(why)) if why.contains("another entry")));
+}
+
+/// Execution may be unable to reach the store's decree until the recipient has a state and votes [XFER-24].
+#[test]
+fn a_restarted_member_offers_a_store_that_is_ahead_of_its_execution() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(9), 1, Ballot::EMPTY);
+    let host = Machine(Vote::new(header, &VoteContent::default()).unwrap(), RefCell::default());
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    state.stored.turn_on();
+    state.stored.skip_through(Decree(9));
+    state.progress.set_executed(Decree(8));
+    let offered = |at_least| {
+        let executor = Executor { state: &state, host: &host, driver: &host };
+        executor.whole_state(Recipient::Member(Decree(at_least))).ok().map(|whole| whole.decree)
+    };
+    assert_eq!([8, 9, 10].map(offered), [Some(Decree(9)), Some(Decree(9)), None]);
 }

@@ -280,3 +280,92 @@ pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
         (is_left && has_history(&path)).then_some(path)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use rsl_core_storage::{MemDisk, Retention};
+
+    use super::*;
+    use crate::files::{FileSettings, StoppedTimer};
+    use crate::types::{Node, ProtocolVersion};
+
+    /// The members from 1 to `count`.
+    fn members(count: u8) -> MemberSet {
+        let node = |number: u8| Node {
+            id: MemberId::from_number(number.into()),
+            ip: Ipv4Addr::new(10, 0, 0, number),
+            rsl_port: 4000,
+            learn_port: 0,
+            app_port: 0,
+            host_name: "host".into(),
+        };
+        MemberSet { nodes: (1..=count).map(node).collect(), ..MemberSet::default() }
+    }
+
+    fn directory_with_log() -> (MemDisk, Directory) {
+        let path = Path::new("/data");
+        let disk = MemDisk::with_directory(path);
+        let directory = Directory::open(Arc::new(disk.clone()), path).unwrap();
+        disk.put(&directory.file(FileName::Log(Decree::ZERO)), b"votes");
+        (disk, directory)
+    }
+
+    /// Runs the checks for a start of member 1 with this list.
+    fn open(directory: &Directory, members: &MemberSet) -> (DirectoryRecord, GivenList) {
+        let node = &members.nodes[0];
+        let start = Start {
+            disk: directory.disk(),
+            working_dir: directory.path(),
+            add_member_id: false,
+            journal: None,
+            node,
+            version: ProtocolVersion::V6,
+            members: Some(members),
+            repair_damage: false,
+            zeroes_ahead: 0,
+            has_identity: true,
+            restore: None,
+            is_restart: false,
+            files: FileSettings {
+                retention: Retention::default(),
+                member: node.id,
+                max_header: 0,
+                alert_size: 0,
+                alert_space: 0,
+                checkpoint_rate: 0,
+                reserve: 0,
+            },
+            timer: Arc::new(StoppedTimer),
+        };
+        let found = IdentityAtStart::read(&**start.disk, directory.path());
+        let mut record = open_identity(&start, directory, found, &mut || 7).unwrap();
+        let list = check_list(&start, directory, &mut record).unwrap();
+        (record, list)
+    }
+
+    /// Otherwise the directory would pass for one that never had an identity, and could take the log of another set [V7-45].
+    #[test]
+    fn a_damaged_identity_file_is_remembered_across_restarts() {
+        let (disk, directory) = directory_with_log();
+        let has_lost_identity = || open(&directory, &members(3)).0.past.has_lost_identity;
+        assert!(!has_lost_identity(), "a legacy directory has no identity file");
+        disk.put(&directory.path().join(IDENTITY_FILE), b"damaged");
+        assert!(has_lost_identity());
+        assert!(has_lost_identity(), "the new file records the loss");
+    }
+
+    /// A shorter list could give the set a second majority [V7-54].
+    #[test]
+    fn the_list_of_a_member_that_has_voted_may_only_grow() {
+        let (_, directory) = directory_with_log();
+        let (mut record, _) = open(&directory, &members(3));
+        record.past.voted_in = 1;
+        record.past.list = ListHash::entries(&members(3));
+        directory.write_record(&record).unwrap();
+        let restarts = [1, 3, 4, 3].map(|count| open(&directory, &members(count)).1);
+        assert_eq!(restarts, [GivenList::Other, GivenList::Fits, GivenList::Fits, GivenList::Other]);
+    }
+}

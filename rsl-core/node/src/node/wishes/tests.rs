@@ -5,10 +5,14 @@ use std::sync::Arc;
 use super::Wishes;
 use super::judge::{Lists, Misfit, edited, is_met, is_same_place};
 use super::step::{Facts, Step, needs_known_releases, next_step};
+use super::wish::{Open, View, Wish, WishState};
+use crate::engine::{Role, Status};
 use crate::node::queries::questions_for;
-use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion};
+use crate::types::{
+    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
+};
 use crate::wire::admin::{Edit, MAX_LISTED};
-use crate::wire::{MemberNote, Obstacle};
+use crate::wire::{LogRange, MemberNote, Obstacle};
 
 /// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has a host name too, and "4hu"
 /// has only that name.
@@ -57,6 +61,32 @@ fn step(present: &str, wanted: &str, [down, behind, early, apart]: [&str; 4]) ->
         takes_wishes: &|member| !ids(early).contains(&member),
     };
     next_step(&lists(present), &set(wanted), &facts)
+}
+
+/// The status of a secondary that has executed the configuration of `lists`.
+fn secondary(lists: &Lists) -> Status {
+    Status {
+        role: Role::Secondary,
+        is_primary: false,
+        version: ProtocolVersion::V6,
+        accepted: Position::default(),
+        accepted_configuration: lists.number,
+        promised: Ballot::EMPTY,
+        passed: Decree::ZERO,
+        executed: Decree::ZERO,
+        log_range: LogRange::default(),
+        configuration: lists.number,
+        state_configuration: lists.number,
+        state_members: Arc::new(lists.present.clone()),
+        defunct: 0,
+        logs: Vec::new(),
+        save_at: None,
+        copy_at: None,
+        saving: false,
+        current_primary: None,
+        received_at: None,
+        votes: Vec::new(),
+    }
 }
 
 fn change(text: &str) -> Step {
@@ -200,6 +230,40 @@ fn a_note_from_before_a_move_shows_no_connection() {
     assert!(wishes.notes.heard(Instant(3)).is_empty(), "the sender had the old addresses");
     wishes.take_note(Instant(4), moved, note(6));
     assert_eq!(wishes.notes.heard(Instant(4)), [(moved, 0)]);
+}
+
+/// Member 2 has missed that member 4 was added. It must not answer that the set already has the wanted members.
+#[test]
+fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
+    let wish = Wish {
+        edit: Edit::Set(set("1 2 3").nodes),
+        cookie: None,
+        is_repeated: false,
+        is_forced: false,
+        newcomers: Vec::new(),
+        watch: Box::new(|_| true),
+    };
+    let mut open = Open::new(wish, 1, Instant(0));
+    let mut follow = |present, is_confirmed| {
+        let lists = lists(present);
+        let view = View {
+            now: Instant(1),
+            own: node("2").id,
+            status: &secondary(&lists),
+            lists: &lists,
+            obstacle: Obstacle::Changing,
+            asker: None,
+            is_confirmed: &|_, _| is_confirmed,
+            is_ready: &|_| true,
+            takes_part: true,
+        };
+        let mut offer = None;
+        let state = open.follow(&view, &mut offer);
+        (state, offer.map(|offer| offer.members))
+    };
+    assert_eq!(follow("1 2 3", false), (WishState::Offered(Obstacle::Changing), None));
+    assert_eq!(follow("1 2 3 4", true), (WishState::Offered(Obstacle::Changing), Some(set("1 2 3"))));
+    assert_eq!(follow("1 2 3", true), (WishState::Done, None));
 }
 
 /// [WIRE-70]

@@ -137,6 +137,9 @@ fn a_primary_whose_execution_hangs_makes_way_if_that_helps() {
         member(&mut cluster, primary).replicate(1, "request");
         cluster.run(4 * SECOND);
         assert_eq!(cluster.primary().unwrap() != primary, makes_way);
+        // A backlog causes a handover too, but does not tell the operator that the application hangs.
+        let reports = &cluster.replicas[&primary].reports;
+        assert_eq!(reports.iter().any(|report| matches!(report, Report::ExecutionStalls(_))), makes_way);
     }
 }
 

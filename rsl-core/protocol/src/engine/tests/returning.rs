@@ -7,7 +7,7 @@ use super::harness::{
     status_response, vote,
 };
 use crate::engine::{
-    ChangeToken, Command, Effect, Engine, Event, FetchOutcome, LogFileInfo, Recovered, Role, Wait,
+    ChangeToken, Command, Effect, Engine, Event, FetchOutcome, Founding, LogFileInfo, Recovered, Role, Wait,
 };
 use crate::format::{Progress, Promise, Record};
 use crate::types::{Ballot, Configuration, Decree, Position, ProtocolVersion};
@@ -429,6 +429,24 @@ fn a_used_directory_does_not_begin_again() {
         member.wait(LONG);
         assert_eq!(member.engine.is_primary(), begins);
     }
+}
+
+/// All logs are empty. One sign of an earlier history keeps the members from serving an empty state in its place [HARD-395].
+#[test]
+fn a_set_that_has_lost_all_logs_does_not_begin_again() {
+    let wait = |voted_in, has_history, founding| {
+        let mut member = replica(1, empty(&configuration(1..=2)));
+        member.engine.admission.note_proved(Progress { configuration: voted_in, ..Progress::default() });
+        member.engine.admission.on_founding(founding);
+        answer(&mut member, 2, Position::default(), Some(Doubt { run: 7, has_history }));
+        member.wait(SECOND);
+        member.engine.waits_for()
+    };
+    let refusal = Some(Wait::SoundMembers { lost: vec![id(2)] });
+    assert_eq!(wait(0, false, Founding::Open), None, "the set is new");
+    assert_eq!(wait(1, false, Founding::Open), refusal, "the member's own files show a history");
+    assert_eq!(wait(0, true, Founding::Open), refusal, "an answer shows a history");
+    assert_eq!(wait(0, false, Founding::Over), refusal, "an announcement shows a history");
 }
 
 /// The primary names the run that it knew before it proposed the change. That directory needs no answers, also after a restart

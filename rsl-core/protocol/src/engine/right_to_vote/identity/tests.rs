@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::engine::Prng;
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
-use crate::wire::{Header, Join, LogRange, StatusResponse};
+use crate::wire::{Header, Join, LogRange, Statement, StatusResponse};
 
 fn id(number: usize) -> MemberId {
     MemberId::from_number(number as u64)
@@ -404,6 +404,27 @@ fn one_wrong_address_keeps_nobody_out() {
             let vote = Message::VoteAccepted(header(member, 1));
             assert_eq!(own.admits(Instant(0), STARTS, &from, &vote, None), is_admitted, "{member}");
         }
+    }
+}
+
+/// Members 4 and 5 were started with the intended list, but nobody has added them. They are a majority of that list, and must not
+/// found a second set [V7-27] [V7-54].
+#[test]
+fn a_member_with_another_list_prevents_a_founding() {
+    let stating = |member, members: &[usize]| {
+        let list = ListHash::of(&configuration(1, members).members);
+        let mut word = announcement(member, 9, SetClaim::default());
+        word.statement = Some(Statement { configuration: 1, list, ..Statement::default() });
+        word
+    };
+    let intended = [1, 4, 5];
+    for (theirs, founding) in [(intended, Founding::Open), ([1, 2, 3], Founding::ListsDiffer)] {
+        let mut own = SetIdentity::new(id(4), stating(4, &intended), 4);
+        own.enter(&configuration(1, &intended));
+        let (from, answer) =
+            (origin(7, Direction::Outbound, 1), answer(1, 1, Ballot::EMPTY, Role::Initializing));
+        let is_admitted = own.admits(Instant(0), STARTS, &from, &answer, Some(&stating(1, &theirs)));
+        assert_eq!((own.founding(), is_admitted), (founding, theirs == intended));
     }
 }
 
