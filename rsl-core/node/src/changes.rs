@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::engine::{Absence, Probe, Status};
-use crate::node::{is_same_place, stays_reachable};
+use crate::node::{adds_ip_address, is_same_place, stays_reachable};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::{Announcement, VotingStatus};
@@ -128,14 +128,18 @@ impl Change {
     /// Returns whether `node` is already a member at the same address.
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
-        let stays = if self.check == Check::Moved { stays_reachable } else { is_same_place };
-        self.present.get(node.id).is_some_and(|known| stays(known, node))
+        let Some(known) = self.present.get(node.id) else { return false };
+        if self.check == Check::Moved {
+            stays_reachable(known, node) && !adds_ip_address(known, node)
+        } else {
+            is_same_place(known, node)
+        }
     }
 
     /// Returns the members whose address changes, each with its old address. The result is empty unless `check` is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
-        let moved = self.members.nodes.iter().filter(|node| self.check == Check::Moved && !self.keeps(node));
-        moved.filter_map(|node| self.present.get(node.id))
+        let checked = self.members.nodes.iter().filter(|_| self.check == Check::Moved);
+        checked.filter_map(|node| self.present.get(node.id).filter(|known| !stays_reachable(known, node)))
     }
 
     /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with those at the [old

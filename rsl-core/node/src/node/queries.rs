@@ -4,7 +4,8 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::{
-    Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_same_place, readiness, stays_reachable,
+    Order, ReplicaNode, ServiceStatus, Sources, Wish, adds_ip_address, check_list, is_same_place, readiness,
+    stays_reachable,
 };
 use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
@@ -215,7 +216,11 @@ pub(super) fn questions_for(
     // Only a move drops the IP address of a member. A list that omits it keeps it.
     let stays = if matches!(edit, Edit::Move(_)) { stays_reachable } else { is_same_place };
     nodes.retain(|node| {
-        !wanted.iter().chain([&members]).filter_map(|list| list.get(node.id)).any(|known| stays(known, node))
+        !wanted
+            .iter()
+            .chain([&members])
+            .filter_map(|list| list.get(node.id))
+            .any(|known| stays(known, node) && !adds_ip_address(known, node))
     });
     // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a non-voting member.
     let longest = MAX_HOST_NAME - NON_VOTING.len();

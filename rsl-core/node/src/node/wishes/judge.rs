@@ -209,6 +209,11 @@ pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
     is_same_place(old, new) && (old.ip.is_unspecified() || !new.ip.is_unspecified())
 }
 
+/// Whether `new` gives an IP address to a member that had only a host name. The tool and legacy members then use only that address.
+pub(crate) fn adds_ip_address(old: &Node, new: &Node) -> bool {
+    old.ip.is_unspecified() && !new.ip.is_unspecified() && old.host() != new.ip.to_string().as_bytes()
+}
+
 /// Whether two members have the same address, spelled the same way. It does not matter whether they vote.
 pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
     is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())

@@ -26,7 +26,7 @@ mod wish;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(crate) use self::judge::{Lists, stays_reachable};
+pub(crate) use self::judge::{Lists, adds_ip_address, stays_reachable};
 pub use self::judge::{check_list, edited, is_met, is_same_place, named_by};
 use self::leading::{Leading, PrimaryReport};
 use self::notes::Notes;

@@ -206,6 +206,16 @@ fn a_member_that_keeps_only_its_host_name_moves() {
 }
 
 #[test]
+fn a_member_has_to_answer_at_an_added_ip_address() {
+    for edit in [Edit::Move(node("2h")), Edit::Set(set("1 2h 3").nodes)] {
+        let change = questions_for(lists("1 2hu 3").shown(None), ProtocolVersion::V6, &edit, false).unwrap();
+        assert_eq!(change.members.nodes, [node("2h")]);
+        assert!(!change.keeps(&node("2h")), "the query must not go to the address of the host name");
+        assert_eq!(change.left_behind().count(), 0, "a legacy member would seem to run twice");
+    }
+}
+
+#[test]
 fn a_primary_moves_only_if_the_others_are_a_majority() {
     assert_eq!(step("1 2 3", "1m 2m 3m", ["", "", "", ""]), change("1m 2 3"));
     assert_eq!(step("1 2 3", "1m 2m 3", ["", "", "", ""]), change("1m 2 3"));
