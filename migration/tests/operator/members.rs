@@ -454,6 +454,30 @@ fn a_primary_leaves_only_when_another_voter_has_taken_over() {
     remove("120s").unwrap();
 }
 
+/// A member offers one request at a time, so the other requests still wait when it leaves. The same can happen to a single command that has
+/// just repeated its request.
+#[test]
+fn a_command_succeeds_although_its_change_removes_the_member_that_it_asks() {
+    let mut set = Set::with(3, &["--admin", "socket"]);
+    let primary = set.write();
+    let named = set.dir(primary);
+    let id = set.members[primary].id.clone();
+    let others = [(primary + 1) % 3, (primary + 2) % 3];
+    for member in others {
+        set.ask(member, "canbecome 0");
+    }
+    let remove = |timeout: &str| rsl(&["member", "remove", text(&named), &id, "--timeout", timeout]);
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| remove("120s").unwrap());
+        }
+        remove("5s").unwrap_err();
+        for member in others {
+            set.ask(member, "canbecome 1");
+        }
+    });
+}
+
 /// The members of an idle set answer heartbeats without using their disks [V7-56].
 #[test]
 #[cfg(target_os = "linux")]

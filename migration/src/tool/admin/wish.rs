@@ -57,6 +57,7 @@ fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
 
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let (begun, mut is_repeated, mut last_obstacle) = (Instant::now(), false, None::<Obstacle>);
+    let first_configuration = set.configuration;
     set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = entrance(set, edit) else {
@@ -80,7 +81,13 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
             Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
             Ok((Answer::Waits(obstacle), _)) => Ok(waits(bar, last_obstacle.insert(obstacle))),
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
-            Ok((Answer::Failed(why), _)) => Err(why),
+            // An earlier request for this edit may have removed the member, which then refuses the repeated one.
+            Ok((Answer::Failed(why), _)) => member
+                .wanted()
+                .filter(|state| state.configuration > first_configuration)
+                .filter(|state| !state.members.contains(member.id()) && is_met(&state.members, edit))
+                .map(Step::Done)
+                .ok_or(why),
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
             Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
                 Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
