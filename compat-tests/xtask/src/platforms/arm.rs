@@ -18,7 +18,8 @@ pub(crate) fn run() -> Result<bool> {
 /// Runs the steps, for `cargo xtask nightly` too.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: library and tools", || {
-        steps::command(cargo("build").args(["--package", "rsl-ffi", "--package", "rsl-cli"]))
+        // With an example, dependencies have the same features as for the tests, so both steps share one build.
+        steps::command(cargo("build").args(["--lib", "--bins", "--example", "counter"]))
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);
 }
@@ -26,13 +27,13 @@ pub(crate) fn add_steps(steps: &mut Steps) {
 fn cargo(command: &str) -> std::process::Command {
     let mut cargo = cross(TARGET);
     cargo.args(["cargo", command, "--quiet", "--target", TARGET, "--target-dir"]).arg(cross_target());
+    cargo.args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
     cargo
 }
 
 fn unit_tests() -> Result<Outcome> {
     let mut cargo = cargo("test");
-    cargo.arg("--no-fail-fast").args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
-    cargo.args(["--lib", "--bins", "--", "--test-threads=2"]);
+    cargo.args(["--no-fail-fast", "--lib", "--bins", "--", "--test-threads=2"]);
     // In qemu-user, starting a program that is not there succeeds.
     cargo.args(["--skip", "a_host_that_fails_hangs_or_is_missing_is_reported"]);
     steps::test_command(&mut cargo)

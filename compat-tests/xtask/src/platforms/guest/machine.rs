@@ -16,14 +16,7 @@ use crate::base::sources::root;
 
 /// Builds what runs in the machines.
 fn program_inside() -> Result<PathBuf> {
-    native::run(native::cargo().args([
-        "build",
-        "--quiet",
-        "--package",
-        "compat-tests",
-        "--bin",
-        "in_guest",
-    ]))?;
+    native::run(native::cargo().args(["build", "--quiet", "--bin", "in_guest"]).args(native::AS_FOR_TESTS))?;
     Ok(built_binary("debug", "in_guest"))
 }
 
