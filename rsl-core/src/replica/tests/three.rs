@@ -573,9 +573,7 @@ fn consistent_reads_see_the_last_request() {
 #[test]
 fn polling_replicas_serve() {
     let cluster = TestCluster::set_up(ProtocolVersion::V6, |config| config, |setup| setup.polling([]));
-    let (replica, recorder) = &cluster.replicas[cluster.primary(None)];
-    replica.replicate(&b"one"[..], Cookie(7), Grouping::Batched).unwrap();
-    wait_for(recorder, |events| events.iter().any(|event| matches!(event, Event::Executed(_, _, 7))));
+    cluster.serve(b"one", 7, None);
     for (replica, _) in &cluster.replicas {
         replica.unload();
         assert_eq!(replica.wait(), Some(StopReason::Unloaded));
