@@ -157,9 +157,17 @@ static class TypeTests
     [Test]
     static void AnEnumOrANullTellsAnEarlierValueFromAStaticInstance()
     {
-        Check(FromJson<Filter>("""{"Rules":[{"Value":"Closed"}]}""") == Filter.Closed);
+        Check(FromJson<Filter>("""{"Rules":[{"Value":"Closed"}]}""", prefix: " ") == Filter.Closed);
         Equal(0, FromJson<Quota>("""{"Limit":0}""").Limit);
         Check(FromJson<Quota>("""{"Limit":null}""") == Quota.Unlimited);
+    }
+
+    [Test]
+    static void MutableObjectsOfAnEarlierCheckpointStayApartFromAStaticInstance()
+    {
+        Cart[] carts = FromJson<Cart[]>("""[{"Lines":[]},{"Lines":[]}]""");
+        Check(carts[0] != carts[1] && carts[0] != Cart.Empty);
+        Check(Copy(Cart.Empty) == Cart.Empty);
     }
 
     [Test]
@@ -333,14 +341,14 @@ static class TypeTests
         loaded.Load(bytes);
         string start = Encoding.UTF8.GetString(bytes.ToArray().AsSpan(0, (int)Math.Min(bytes.Length, 500)));
         Check(keepsDigest == (saved.Digest() == loaded.Digest()), $"the digest of {typeof(T)} in {start}");
-        Check(isPlain is null || isPlain == start.StartsWith('{'), $"the form of {typeof(T)} in {start}");
+        Check(isPlain is null || isPlain == start.TrimStart().StartsWith('{'), $"the form of {typeof(T)} in {start}");
         return loaded.Data.Value!;
     }
 
-    static T FromJson<T>(string json)
+    static T FromJson<T>(string json, string prefix = "")
     {
         Holder<Box<T>> holder = new();
-        holder.Load(new MemoryStream(Encoding.UTF8.GetBytes($$"""{"Value":{{json}}}""")));
+        holder.Load(new MemoryStream(Encoding.UTF8.GetBytes(prefix + $$"""{"Value":{{json}}}""")));
         return holder.Data.Value!;
     }
 

@@ -53,6 +53,9 @@ internal sealed class CollectionShape : Shape
 
     internal override IEnumerable<(string? Name, Shape Shape)> Parts => (isMap ? item.GenericTypeArguments : [item]).Select(one => ((string?)null, Of(one)));
 
+    internal override bool IsMutable => Type.Namespace is not ("System.Collections.Immutable" or "System.Collections.Frozen")
+        && !Type.Name.StartsWith("IReadOnly", StringComparison.Ordinal);
+
     internal bool CanRefill => add is not null;
 
     private bool Sorts { get; }

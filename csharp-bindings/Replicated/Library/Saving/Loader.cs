@@ -26,6 +26,7 @@ internal sealed class Loader : Walk
     {
         (Tokens, this.own) = (new(stream), own);
         IsExtended = Tokens.SkipIfThere(Saver.Magic);
+        TellsInstances = IsExtended || Tokens.SkipIfThere(Saver.InstanceMark);
     }
 
     /// <summary>Counts the references to unfinished objects.</summary>
@@ -34,6 +35,9 @@ internal sealed class Loader : Walk
     internal Tokens Tokens { get; private set; }
 
     internal bool IsExtended { get; }
+
+    /// <summary>The save has made sure that no other object passes for a static instance.</summary>
+    internal bool TellsInstances { get; }
 
     internal bool IsAtWrapper => IsExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
 

@@ -54,6 +54,11 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     internal override IEnumerable<(string? Name, Shape Shape)> Parts =>
         [.. Fields.Select(one => (one.Name, one.Shape)), .. derived.Select(one => ((string?)null, Of(one.DerivedType)))];
 
+    internal override bool IsMutable => !Type.IsValueType && (!IsImmutable || Type.IsAbstract || Type == typeof(object));
+
+    /// <summary>Whether anything in such an object can change, so that two equal ones must stay apart.</summary>
+    private bool HasMutablePart => hasMutablePart ??= ReachesMutable(this, []);
+
     private bool IsImmutable { get; } = FieldsWithOwnNames(type).All(one => one.Info.IsInitOnly);
 
     private bool HasEquals { get; } = !type.IsInterface && type.GetMethod(nameof(Equals), [typeof(object)])?.DeclaringType != typeof(object);
@@ -68,6 +73,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
             .Select(one => (one.Name, one.GetValue(null)!))];
 
     private bool? identity;
+    private bool? hasMutablePart;
 
     internal static bool IsTuple(Type type) => IsOfPlatform(type) && (type.IsAssignableTo(typeof(ITuple)) || type.Name == "KeyValuePair`2");
 
@@ -96,6 +102,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     /// <summary>Whether plain JSON would give back a static instance that a program can tell from the value.</summary>
     internal bool LoadsAsAnother(object value) =>
         Instances.Length > 0 && InstanceLike(value, null) is var loaded && loaded != value && !IsEqualValue(loaded, value);
+
+    internal bool IsMutableInstance(object value) => Instances.Length > 0 && HasMutablePart && NameOfInstance(value) != "";
 
     internal override bool Implies(Shape actual, Template? template) => actual == this || (actual is ObjectShape && TagOf(actual) is not null);
 
@@ -169,6 +177,9 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         return [.. all];
     }
 
+    private static bool ReachesMutable(Shape shape, HashSet<Shape> seen) =>
+        seen.Add(shape) && (shape.IsMutable || shape.Parts.Any(part => ReachesMutable(part.Shape, seen)));
+
     /// <summary>The loader stands at the first name, or at the end of the object.</summary>
     private object ReadFields(Loader loader, Place place)
     {
@@ -226,7 +237,9 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             loader.WhenComplete(mark, listener.OnDeserialized);
         }
-        return Instances.Length == 0 || place.Instance == "" ? value : InstanceLike(value, place.Instance);
+        // In a checkpoint of release 1.1.0, a new empty cart looks like Cart.Empty, and must not become it.
+        bool isOwn = Instances.Length == 0 || place.Instance == "" || (HasMutablePart && !loader.TellsInstances);
+        return isOwn ? value : InstanceLike(value, place.Instance);
     }
 
     private Loaded ReadField(Loader loader, object value, int at, bool isMade, bool isKept)

@@ -26,11 +26,15 @@ internal sealed class Saver : Walk
     private readonly Dictionary<object, int> shared = new(ReferenceEqualityComparer.Instance);
 
     private bool isExtended;
+    private bool hasMutableInstance;
     private int copies;
     private int lastId;
 
     /// <summary>Precedes JSON that release 1.1.0 would misread.</summary>
     internal static ReadOnlySpan<byte> Magic => "RSLJSON2"u8;
+
+    /// <summary>Precedes plain JSON that has a static instance of a mutable class. Release 1.1.0 skips it.</summary>
+    internal static ReadOnlySpan<byte> InstanceMark => " "u8;
 
     /// <summary>Null during the first pass, which only looks for shared objects and for what needs the extended form.</summary>
     internal Utf8JsonWriter? Json { get; private set; }
@@ -60,7 +64,7 @@ internal sealed class Saver : Walk
         }
         saver.seen.Clear();
         saver.seen.TrimExcess();
-        stream.Write(saver.isExtended ? Magic : []);
+        stream.Write(saver.isExtended ? Magic : saver.hasMutableInstance ? InstanceMark : []);
         using Utf8JsonWriter json = new(stream, new() { SkipValidation = true, MaxDepth = int.MaxValue });
         saver.Json = json;
         saver.Write(data, shape, template);
@@ -102,7 +106,11 @@ internal sealed class Saver : Walk
         // Another place of a shared collection may demand its exact type.
         bool namesKind = !declared.Implies(shape, template) || (id != 0 && shape is CollectionShape && shape != declared);
         bool namesComparer = shape is CollectionShape && !AreAlike(order, template?.Comparer);
-        isExtended = isExtended || (Json is null && shape is ObjectShape own && !shared.ContainsKey(value) && own.LoadsAsAnother(value));
+        if (Json is null && !isExtended && shape is ObjectShape own && !shared.ContainsKey(value))
+        {
+            isExtended = own.LoadsAsAnother(value);
+            hasMutableInstance = hasMutableInstance || own.IsMutableInstance(value);
+        }
         // Extended JSON marks every object that resembles a static instance, because a load compares a part of a cycle before it is complete.
         string? instance = isExtended && Json is not null ? (shape as ObjectShape)?.InstanceName(value) : null;
         // Without a wrapper of its own, a view would be given that of its collection.

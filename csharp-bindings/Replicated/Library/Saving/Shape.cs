@@ -29,6 +29,9 @@ internal abstract class Shape(Type type)
     /// <summary>The declared parts of such a value. An item of a collection has no name.</summary>
     internal virtual IEnumerable<(string? Name, Shape Shape)> Parts => [];
 
+    /// <summary>Whether the type lets a program change a value in place. Its parts do not count.</summary>
+    internal virtual bool IsMutable => !Type.IsValueType && Type != typeof(string);
+
     /// <summary>Such a value was large, or inside another one. So a digest remembers each of them, to end cycles and repeats.</summary>
     internal bool IsTracked { get; set; }
 
@@ -150,6 +153,8 @@ internal sealed class ViewShape(Type type) : Shape(type)
     private readonly PropertyInfo inner = type.GetProperties(Declared).First(property => property.Name is "Items" or "Dictionary" or "Set");
 
     internal override IEnumerable<(string? Name, Shape Shape)> Parts => Of(inner.PropertyType).Parts;
+
+    internal override bool IsMutable => false;
 
     internal static bool Fits(Type type) =>
         type is { Namespace: "System.Collections.ObjectModel", Name: "ReadOnlyCollection`1" or "ReadOnlyDictionary`2" or "ReadOnlySet`1" };
