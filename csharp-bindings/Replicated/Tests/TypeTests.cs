@@ -189,6 +189,13 @@ static class TypeTests
     }
 
     [Test]
+    static void AComparerThatHoldsOneOfThePlatformComesFromTheConstructor()
+    {
+        Equal("b", Copy(new NameIndex(descends: true) { Names = { "a", "b" } }).Names.Min);
+        Equal("a", Copy(new NameIndex(descends: false) { Names = { "a", "b" } }).Names.Min);
+    }
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();
@@ -527,6 +534,18 @@ static class TypeTests
         public HashSet<string> Names { get; } = new(names, ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
 
         public Dictionary<string, int> Sizes { get; } = new(ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
+    }
+
+    sealed class Directed(bool descends, StringComparer inner) : IComparer<string>
+    {
+        public int Compare(string? x, string? y) => descends ? inner.Compare(y, x) : inner.Compare(x, y);
+    }
+
+    sealed class NameIndex(bool descends)
+    {
+        public bool Descends { get; } = descends;
+
+        public SortedSet<string> Names { get; } = new(new Directed(descends, StringComparer.Ordinal));
     }
 
     sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);
