@@ -18,7 +18,7 @@ use crate::fixture::{Plan, RSL, Set, check_upgrade, ours};
 /// The set and directory ids in `settled/identity.dat`.
 const SET: &str = "270358b7c52e880b69be0aa7165bfb90";
 const DIRECTORY: &str = "53d3eddd29e8f33cf079398213e3dc48";
-/// State hash of the seven requests in `settled`.
+/// State hash of the seven requests in `first-release` and in `settled`.
 const HASH: &str = "23e0539a376a0fb2";
 
 /// A copy of a kept directory. The original stays as it is.
@@ -48,6 +48,19 @@ fn start(dir: PathBuf, log_dir: &Path, ids: &[&str]) -> Set {
     let mut plan = Plan::with_ids(log_dir, ids, &[]);
     plan.hosts[0].dir = dir;
     plan.start_first(1, &ours())
+}
+
+/// The directory has neither an identity nor a progress file, and its log ends with zeroes.
+#[test]
+fn a_directory_of_the_first_release_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("first-release", base.path());
+    inspected(&dir);
+    let mut set = start(dir, base.path(), &["101"]);
+    assert_eq!(set.wait_for_primary(), 0);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], HASH);
+    let answer = set.ask(0, "replicate 61");
+    assert_eq!(answer["executed"], 1, "{answer}");
 }
 
 /// The sole member of a set restarts with its state, its identity and its set's identity, and
