@@ -189,10 +189,10 @@ static class TypeTests
     }
 
     [Test]
-    static void AComparerThatHoldsOneOfThePlatformComesFromTheConstructor()
+    static void ACollectionStaysInPlaceIfItsComparerHoldsOneOfThePlatform()
     {
-        Equal("b", Copy(new NameIndex(descends: true) { Names = { "a", "b" } }).Names.Min);
-        Equal("a", Copy(new NameIndex(descends: false) { Names = { "a", "b" } }).Names.Min);
+        Ranking ranking = Copy(new Ranking { Scores = { ["a"] = 2, ["b"] = 1 }, Names = { "a", "b" } });
+        Equal("b", ranking.Names.Min);
     }
 
     [Test]
@@ -536,16 +536,24 @@ static class TypeTests
         public Dictionary<string, int> Sizes { get; } = new(ignoresCase ? StringComparer.OrdinalIgnoreCase : StringComparer.Ordinal);
     }
 
-    sealed class Directed(bool descends, StringComparer inner) : IComparer<string>
+    sealed class Trimming(StringComparer inner) : IEqualityComparer<string>
     {
-        public int Compare(string? x, string? y) => descends ? inner.Compare(y, x) : inner.Compare(x, y);
+        public bool Equals(string? x, string? y) => inner.Equals(x?.Trim(), y?.Trim());
+
+        public int GetHashCode(string obj) => inner.GetHashCode(obj.Trim());
     }
 
-    sealed class NameIndex(bool descends)
+    sealed class Ranking
     {
-        public bool Descends { get; } = descends;
+        public Ranking()
+        {
+            Dictionary<string, int> scores = Scores;
+            Names = new(Comparer<string>.Create((x, y) => scores[x] - scores[y]));
+        }
 
-        public SortedSet<string> Names { get; } = new(new Directed(descends, StringComparer.Ordinal));
+        public Dictionary<string, int> Scores { get; } = new(new Trimming(StringComparer.Ordinal));
+
+        public SortedSet<string> Names { get; }
     }
 
     sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);

@@ -186,15 +186,8 @@ internal sealed class Saver : Walk
             ignoresCase ? nameof(StringComparer.OrdinalIgnoreCase) : nameof(StringComparer.Ordinal),
         StringComparer own when StringComparer.IsWellKnownCultureAwareComparer(own, out CompareInfo? culture, out CompareOptions options) =>
             $"{culture.Name}:{options}",
-        _ => !Shape.IsOfPlatform(comparer.GetType()) && SavesAllFields(comparer) ? comparer : null,
+        _ => Shape.IsOfPlatform(comparer.GetType()) || comparer.GetType().GetFields(Shape.Declared).Length != Shape.FieldsOf(comparer.GetType()).Count() ? null : comparer,
     };
-
-    private static bool SavesAllFields(object comparer)
-    {
-        var fields = comparer.GetType().GetFields(Shape.Declared);
-        return fields.Length == Shape.FieldsOf(comparer.GetType()).Count()
-            && !Array.Exists(fields, one => one.GetValue(comparer) is object part && Shape.Of(part.GetType()) is UnsavableShape);
-    }
 
     private void WriteOnNewStack(object value, Shape declared, Template? template) => OnNewStack(() => Write(value, declared, template));
 
