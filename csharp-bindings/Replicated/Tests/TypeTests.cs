@@ -196,6 +196,9 @@ static class TypeTests
     }
 
     [Test]
+    static void AStaticInstanceIsKeptWhenItsClassGainsAList() => Check(Changed<Tier, TierWithPerks>(Tier.Gold) == TierWithPerks.Gold);
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();
@@ -554,6 +557,26 @@ static class TypeTests
         public Dictionary<string, int> Scores { get; } = new(new Trimming(StringComparer.Ordinal));
 
         public SortedSet<string> Names { get; }
+    }
+
+    sealed class Tier
+    {
+        public static readonly Tier Gold = new("gold");
+
+        private Tier(string name) => Name = name;
+
+        public string Name { get; }
+    }
+
+    sealed class TierWithPerks
+    {
+        public static readonly TierWithPerks Gold = new("gold");
+
+        private TierWithPerks(string name) => Name = name;
+
+        public string Name { get; }
+
+        public List<string> Perks { get; } = [];
     }
 
     sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);

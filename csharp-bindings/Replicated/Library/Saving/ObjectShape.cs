@@ -103,7 +103,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     internal bool LoadsAsAnother(object value) =>
         Instances.Length > 0 && InstanceLike(value, null) is var loaded && loaded != value && !IsEqualValue(loaded, value);
 
-    internal bool IsMutableInstance(object value) => Instances.Length > 0 && HasMutablePart && NameOfInstance(value) != "";
+    internal bool IsInstance(object value) => Instances.Length > 0 && NameOfInstance(value) != "";
 
     internal override bool Implies(Shape actual, Template? template) => actual == this || (actual is ObjectShape && TagOf(actual) is not null);
 

@@ -26,14 +26,14 @@ internal sealed class Saver : Walk
     private readonly Dictionary<object, int> shared = new(ReferenceEqualityComparer.Instance);
 
     private bool isExtended;
-    private bool hasMutableInstance;
+    private bool hasInstance;
     private int copies;
     private int lastId;
 
     /// <summary>Precedes JSON that release 1.1.0 would misread.</summary>
     internal static ReadOnlySpan<byte> Magic => "RSLJSON2"u8;
 
-    /// <summary>Precedes plain JSON that has a static instance of a mutable class. Release 1.1.0 skips it.</summary>
+    /// <summary>Precedes plain JSON that has a static instance, whose class may be mutable in the build that loads it. Release 1.1.0 skips it.</summary>
     internal static ReadOnlySpan<byte> InstanceMark => " "u8;
 
     /// <summary>Null during the first pass, which only looks for shared objects and for what needs the extended form.</summary>
@@ -64,7 +64,7 @@ internal sealed class Saver : Walk
         }
         saver.seen.Clear();
         saver.seen.TrimExcess();
-        stream.Write(saver.isExtended ? Magic : saver.hasMutableInstance ? InstanceMark : []);
+        stream.Write(saver.isExtended ? Magic : saver.hasInstance ? InstanceMark : []);
         using Utf8JsonWriter json = new(stream, new() { SkipValidation = true, MaxDepth = int.MaxValue });
         saver.Json = json;
         saver.Write(data, shape, template);
@@ -109,7 +109,7 @@ internal sealed class Saver : Walk
         if (Json is null && !isExtended && shape is ObjectShape own && !shared.ContainsKey(value))
         {
             isExtended = own.LoadsAsAnother(value);
-            hasMutableInstance = hasMutableInstance || own.IsMutableInstance(value);
+            hasInstance = hasInstance || own.IsInstance(value);
         }
         // Extended JSON marks every object that resembles a static instance, because a load compares a part of a cycle before it is complete.
         string? instance = isExtended && Json is not null ? (shape as ObjectShape)?.InstanceName(value) : null;
