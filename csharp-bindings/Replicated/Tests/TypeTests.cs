@@ -199,6 +199,20 @@ static class TypeTests
     static void AStaticInstanceIsKeptWhenItsClassGainsAList() => Check(Changed<Tier, TierWithPerks>(Tier.Gold) == TierWithPerks.Gold);
 
     [Test]
+    static void AChainIsNotHashedAgainAtEachLink()
+    {
+        static long BytesFor(int length)
+        {
+            Trail trail = Enumerable.Range(0, length).Aggregate(Trail.Empty, (rest, _) => rest.Longer());
+            long before = GC.GetAllocatedBytesForCurrentThread();
+            Copy(trail);
+            return GC.GetAllocatedBytesForCurrentThread() - before;
+        }
+        BytesFor(2);
+        Check(BytesFor(200) < 6 * BytesFor(50));
+    }
+
+    [Test]
     static void TheExtendedJsonOfRelease120Loads()
     {
         Holder<Extended> holder = new();
@@ -577,6 +591,17 @@ static class TypeTests
         public string Name { get; }
 
         public List<string> Perks { get; } = [];
+    }
+
+    sealed class Trail
+    {
+        public static readonly Trail Empty = new(null);
+
+        private Trail(Trail? rest) => Rest = rest;
+
+        public Trail? Rest { get; }
+
+        public Trail Longer() => new(this);
     }
 
     sealed class Headers() : Dictionary<string, int>(StringComparer.OrdinalIgnoreCase);

@@ -324,7 +324,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     private object InstanceLike(object value, string? name)
     {
         bool IsSame(Field one, object known) => (one.Info.GetValue(known), one.Info.GetValue(value)) is var (own, read)
-            && (Equals(own, read) || Digester.OfAllValues(own, one.Shape) == Digester.OfAllValues(read, one.Shape));
+            && (Equals(own, read) || (own is not null && Digester.OfAllValues(own, one.Shape) == Digester.OfAllValues(read, one.Shape)));
         bool Fits(object known) => Resembles(known, value) && Fields.All(one => IsSame(one, known));
         return Array.Find(Instances, one => one.Name == name && Fits(one.Value)).Value ?? Array.Find(Instances, one => Fits(one.Value)).Value ?? value;
     }
