@@ -43,7 +43,8 @@ case $target in
     aarch64-unknown-linux-gnu)
         need="$need gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user"
         export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
-        export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="env -u LD_LIBRARY_PATH qemu-aarch64 -L /usr/aarch64-linux-gnu"
+        export RSL_TEST_RUNNER="env -u LD_LIBRARY_PATH qemu-aarch64 -L /usr/aarch64-linux-gnu"
+        export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=$RSL_TEST_RUNNER
         ;;
     *)
         echo "cross.sh: $target is not known" >&2

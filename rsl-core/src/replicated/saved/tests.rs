@@ -414,7 +414,11 @@ fn drawn_values_come_back_and_have_the_same_digests_in_a_second_process() {
     let as_json = values.into_iter().map(works).filter(|is_json| *is_json).count();
     assert!((50..250).contains(&as_json), "{as_json}");
     let name = std::thread::current().name().unwrap().to_owned();
-    let second = Command::new(std::env::current_exe().unwrap())
+    // A program for another processor starts only through its emulator.
+    let runner = std::env::var("RSL_TEST_RUNNER").unwrap_or_default();
+    let mut words = runner.split_whitespace().map(Into::into).chain([std::env::current_exe().unwrap()]);
+    let second = Command::new(words.next().unwrap())
+        .args(words)
         .args(["--exact", &name])
         .env(EXPECTED, all)
         .output()
