@@ -7,6 +7,7 @@ use crate::base::cargo::UNIT_TESTED;
 use crate::base::steps::{self, Outcome, Steps};
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
+const SIMULATOR: &str = "rsl-sim";
 
 /// Builds library and tools, and runs the unit tests under qemu-user. True when all went well.
 pub(crate) fn run() -> Result<bool> {
@@ -19,20 +20,32 @@ pub(crate) fn run() -> Result<bool> {
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: library and tools", || {
         // With an example, dependencies have the same features as for the tests, so both steps share one build.
-        steps::command(cargo("build").args(["--lib", "--bins", "--example", "counter"]))
+        steps::command(for_products("build").args(["--lib", "--bins", "--example", "counter"]))
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);
+    steps.run("aarch64: simulator under qemu", || {
+        // Without optimisation, its tests take about an hour in the emulator.
+        let mut cargo = cargo("test");
+        cargo.args(["--config", "profile.dev.opt-level=1", "--package", SIMULATOR, "--lib"]);
+        steps::test_command(cargo.args(["--", "--test-threads=2"]))
+    });
 }
 
 fn cargo(command: &str) -> std::process::Command {
     let mut cargo = cross(TARGET);
     cargo.args(["cargo", command, "--quiet", "--target", TARGET, "--target-dir"]).arg(cross_target());
-    cargo.args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
+    cargo
+}
+
+fn for_products(command: &str) -> std::process::Command {
+    let mut cargo = cargo(command);
+    let products = UNIT_TESTED.into_iter().filter(|package| *package != SIMULATOR);
+    cargo.args(products.flat_map(|package| ["--package", package]));
     cargo
 }
 
 fn unit_tests() -> Result<Outcome> {
-    let mut cargo = cargo("test");
+    let mut cargo = for_products("test");
     cargo.args(["--no-fail-fast", "--lib", "--bins", "--", "--test-threads=2"]);
     // In qemu-user, starting a program that is not there succeeds.
     cargo.args(["--skip", "a_host_that_fails_hangs_or_is_missing_is_reported"]);
