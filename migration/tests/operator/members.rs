@@ -137,6 +137,10 @@ fn a_member_does_not_move_to_its_namesake_in_another_set() {
 #[test]
 fn the_tool_ignores_a_namesake_from_another_set_at_the_address_of_a_member() {
     let mut set = Set::with(3, &["--admin", "socket"]);
+    // A founder that starts late needs an answer from each of the others before it may vote.
+    for place in 0..3 {
+        set.status_when(place, fixture::is_stable);
+    }
     set.cluster.kill(2);
     set.write();
     let (place, control) = (tempfile::tempdir().unwrap(), ports::lease(1).unwrap());
