@@ -24,7 +24,7 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);
     steps.run("aarch64: simulator under qemu", || {
-        // Without optimisation, its tests take about an hour in the emulator.
+        // The simulator computes too much to run in the emulator without optimisation.
         let mut cargo = cargo("test");
         cargo.args(["--config", "profile.dev.opt-level=1", "--package", SIMULATOR, "--lib"]);
         steps::test_command(cargo.args(["--", "--test-threads=2"]))

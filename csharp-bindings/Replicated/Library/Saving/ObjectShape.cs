@@ -49,17 +49,17 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         ? $"the fields of its base class {platform.Name} are not saved. Derive it from a class of your own"
         : null;
 
-    internal override bool HasIdentity => identity ??= !Type.IsValueType && (!IsImmutable || (!HasEquals && Instances.Length == 0));
+    internal override bool HasIdentity => identity ??= !Type.IsValueType && (!HasReadOnlyFields || (!HasEquals && Instances.Length == 0));
 
     internal override IEnumerable<(string? Name, Shape Shape)> Parts =>
         [.. Fields.Select(one => (one.Name, one.Shape)), .. derived.Select(one => ((string?)null, Of(one.DerivedType)))];
 
-    internal override bool IsMutable => !Type.IsValueType && (!IsImmutable || Type.IsAbstract || Type == typeof(object));
+    internal override bool IsMutable => !Type.IsValueType && (!HasReadOnlyFields || Type.IsAbstract || Type == typeof(object));
 
     /// <summary>Whether anything in such an object can change, so that two equal ones must stay apart.</summary>
     private bool HasMutablePart => hasMutablePart ??= ReachesMutable(this, []);
 
-    private bool IsImmutable { get; } = FieldsWithOwnNames(type).All(one => one.Info.IsInitOnly);
+    private bool HasReadOnlyFields { get; } = FieldsWithOwnNames(type).All(one => one.Info.IsInitOnly);
 
     private bool HasEquals { get; } = !type.IsInterface && type.GetMethod(nameof(Equals), [typeof(object)])?.DeclaringType != typeof(object);
 
@@ -237,7 +237,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             loader.WhenComplete(mark, listener.OnDeserialized);
         }
-        // In a checkpoint of release 1.1.0, a new empty cart looks like Cart.Empty, and must not become it.
+        // Release 1.1.0 saves a static instance and an equal object alike. Mutable objects must stay apart, or they would share later changes.
         bool isOwn = Instances.Length == 0 || place.Instance == "" || (HasMutablePart && !loader.TellsInstances);
         return isOwn ? value : InstanceLike(value, place.Instance);
     }
@@ -318,7 +318,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         one.Shape is not LeafShape || one.Info.GetValue(known) is not ((string or ValueType) and var own) || own.Equals(one.Info.GetValue(value)));
 
     private bool IsEqualValue(object known, object value) =>
-        IsImmutable && HasEquals && Array.TrueForAll(Fields, one => Equals(one.Info.GetValue(known), one.Info.GetValue(value)));
+        HasReadOnlyFields && HasEquals && Array.TrueForAll(Fields, one => Equals(one.Info.GetValue(known), one.Info.GetValue(value)));
 
     /// <summary>The values decide if the checkpoint names no static field, or one that this build has renamed.</summary>
     private object InstanceLike(object value, string? name)
