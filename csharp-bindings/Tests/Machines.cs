@@ -489,22 +489,8 @@ namespace ManagedRSLib.Tests
         {
             const int Total = 160000;
             using (var machine = new TestMachine().Lead())
+            using (new Collecting())
             {
-                var stop = false;
-                var collector = new Thread(() =>
-                {
-                    var garbage = new List<byte[]>();
-                    for (var round = 0; !Volatile(ref stop); round++)
-                    {
-                        garbage.Add(new byte[1000]);
-                        if (round % 2000 == 0)
-                        {
-                            garbage.Clear();
-                            GC.Collect();
-                        }
-                    }
-                }) { IsBackground = true };
-                collector.Start();
                 long executed = 0;
                 machine.OnExecute = (request, cookie) => Interlocked.Increment(ref executed);
                 for (var count = 0; count < Total; count++)
@@ -514,11 +500,10 @@ namespace ManagedRSLib.Tests
                         Thread.Sleep(1);
                     }
                 }
-                Expect.Soon(() => Interlocked.Read(ref executed) == Total, "all executed");
+                Expect.Within(() => Interlocked.Read(ref executed) == Total);
+                Expect.Same(Total, Interlocked.Read(ref executed), "executed requests");
                 machine.CopyStateFromReplica("copy");
                 Expect.Soon(() => TestMachine.Count(machine.Events, "copied 0 '' copy") == 1, "the copy");
-                stop = true;
-                collector.Join();
                 Expect.Same(0, machine.Events.Count(text => text.StartsWith("abort") || text == "status False"), "lost leadership");
                 lock (machine.Executed)
                 {
@@ -528,12 +513,6 @@ namespace ManagedRSLib.Tests
                     }
                 }
             }
-        }
-
-        private static bool Volatile(ref bool flag)
-        {
-            Thread.MemoryBarrier();
-            return flag;
         }
 
         // Awaited requests get the result that the service sets, awaited reads see them, and failures are exceptions.
