@@ -2,6 +2,8 @@
 using System;
 using System.Collections.Generic;
 using System.Diagnostics;
+using System.Linq;
+using System.Reflection;
 using System.Runtime.InteropServices;
 using System.Threading;
 using ManagedRSLib.ManagedRSLInterop;
@@ -125,6 +127,41 @@ namespace ManagedRSLib.Tests
             return longest;
         }
 
+        // Mono can lose track of an object that is an argument of a native call; see HandleUse. [NET-41]
+        [Test]
+        public static void NativeFunctionsTakeNoObjects()
+        {
+            var imports = typeof(NativeMethods).GetMethods(BindingFlags.Static | BindingFlags.NonPublic)
+                .Where(method => (method.Attributes & MethodAttributes.PinvokeImpl) != 0).ToList();
+            Expect.True(imports.Any(method => method.Name == "rsl_machine_initialize"), "the imports were not found");
+            var marshalled = imports.Where(method => !method.GetParameters().All(one => one.ParameterType.IsPrimitive || one.ParameterType.IsPointer));
+            Expect.Same("", string.Join(" ", marshalled.Select(method => method.Name)), "functions that take an object");
+        }
+
+        [Test]
+        public static unsafe void AHandleStaysOpenUntilItsCallReturns()
+        {
+            NativeLibrary.Load();
+            using (var machine = new TestMachine())
+            {
+                var replaying = new Life(machine, new object());
+                var wasOpen = false;
+                machine.OnLoad = reader =>
+                {
+                    replaying.Handle.Dispose();
+                    GC.Collect();
+                    wasOpen = !replaying.Handle.IsClosed;
+                    return true;
+                };
+                fixed (byte* directory = Utf8.Bytes(machine.Dir))
+                {
+                    NativeMethods.rsl_machine_replay(replaying.Handle, directory, ulong.MaxValue);
+                }
+                Expect.True(wasOpen, "the handle was closed during the call");
+                Expect.Throws<ObjectDisposedException>(() => NativeMethods.rsl_machine_is_running(replaying.Handle), "a later call");
+            }
+        }
+
         // [NET-34] [NET-38] 160000 callbacks on threads that the library itself made, and no runtime knew before, under
         // collections all the time.
         [Test]
@@ -149,27 +186,17 @@ namespace ManagedRSLib.Tests
             NativeLibrary.Load();
             StartWithoutSpawn(machine, out var native);
             Expect.Soon(() => machine.IsRecovered, "primary");
-            var stop = false;
-            var collector = new Thread(() =>
+            using (new Collecting())
             {
-                while (!stop)
+                for (long count = 0; count < Total; count++)
                 {
-                    GC.Collect();
-                    Thread.Sleep(5);
-                    Thread.MemoryBarrier();
+                    while (NativeMethods.rsl_machine_replicate(native, &count, (UIntPtr)8, IntPtr.Zero, 0) != Abi.RSL_OK)
+                    {
+                        Thread.Sleep(1);
+                    }
                 }
-            }) { IsBackground = true };
-            collector.Start();
-            for (long count = 0; count < Total; count++)
-            {
-                while (NativeMethods.rsl_machine_replicate(native, &count, (UIntPtr)8, IntPtr.Zero, 0) != Abi.RSL_OK)
-                {
-                    Thread.Sleep(1);
-                }
+                Expect.Soon(() => Interlocked.Read(ref executed) == Total, "all executed");
             }
-            Expect.Soon(() => Interlocked.Read(ref executed) == Total, "all executed");
-            stop = true;
-            collector.Join();
             Expect.True(executing != null && executing != Thread.CurrentThread && executing.Name == null, "the thread of execution");
             Console.WriteLine(Total + " callbacks");
             Console.Out.Flush();

@@ -156,16 +156,61 @@ impl Header {
         let _ = writeln!(out, "        private const string Library = \"rsl\";");
         for function in &self.functions {
             let result = self.type_name(&function.result, Place::Result)?;
-            let place = Place::Argument { releases: releases(&function.name) };
-            let parameters = self.parameters(function, place)?;
+            let parameters = self.parameters(function, Place::Argument)?;
+            let has_overload = !releases(&function.name)
+                && function.parameters.iter().any(|parameter| handle_class(&parameter.kind).is_some());
+            let access = if has_overload { "private" } else { "internal" };
             let _ = writeln!(
                 out,
                 "\n        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]\n\
-                 \x20       internal static extern {result} {}({parameters});",
+                 \x20       {access} static extern {result} {}({parameters});",
                 function.name
             );
+            if has_overload {
+                self.write_overload(out, &result, function)?;
+            }
         }
         out.push_str("    }\n");
+        Ok(())
+    }
+
+    /// Writes the overload that takes handles in place of pointers. `HandleUse` in `Handles.cs` says why the runtime does not marshal them.
+    fn write_overload(&self, out: &mut String, result: &str, function: &Function) -> Result<()> {
+        let (mut parameters, mut arguments, mut body) = (Vec::new(), Vec::new(), Vec::new());
+        let mut after_call = Vec::new();
+        for Declared { kind, name, .. } in &function.parameters {
+            let local = format!("native_{}", name.trim_start_matches('@'));
+            let (parameter, argument) = match (handle_class(kind), kind.stars) {
+                (None, _) => (self.type_name(kind, Place::Argument)?, name.clone()),
+                (Some(class), 1) => {
+                    body.push(format!("using (var {local} = new HandleUse({name}))"));
+                    (class.to_owned(), format!("{local}.Pointer"))
+                }
+                (Some(class), _) => {
+                    body.splice(
+                        ..0,
+                        [format!("{name} = new {class}();"), format!("var {local} = IntPtr.Zero;")],
+                    );
+                    after_call.push(format!("{name}.Receive({local});"));
+                    (format!("out {class}"), format!("&{local}"))
+                }
+            };
+            parameters.push(format!("{parameter} {name}"));
+            arguments.push(argument);
+        }
+        let (name, parameters, arguments) = (&function.name, parameters.join(", "), arguments.join(", "));
+        let verb = if result == "void" { "" } else { "return " };
+        let call = format!("{verb}{name}({arguments});");
+        body.push(if after_call.is_empty() {
+            format!("    {call}")
+        } else {
+            format!("try {{ {call} }} finally {{ {} }}", after_call.join(" "))
+        });
+        let _ = writeln!(out, "\n        internal static {result} {name}({parameters})\n        {{");
+        for line in body {
+            let _ = writeln!(out, "            {line}");
+        }
+        out.push_str("        }\n");
         Ok(())
     }
 
@@ -215,7 +260,6 @@ impl Header {
     /// What C# calls a type there. Pointers to what C# does not look into are `IntPtr`.
     fn type_name(&self, kind: &CType, place: Place) -> Result<String> {
         let CType { name, stars, constant } = kind;
-        let class = HANDLES.iter().find(|(handle, ..)| handle == name).map(|(_, class, _)| *class);
         let is_struct = self.structs.iter().any(|(known, _)| known == name);
         let is_callback = self.callbacks.iter().any(|callback| callback.name == *name);
         Ok(match (name.as_str(), stars) {
@@ -225,9 +269,8 @@ impl Header {
             ("void", 1) | ("char", 1) if place == Place::Field || name == "void" => "IntPtr".to_owned(),
             ("char", 1) => "byte*".to_owned(),
             _ if is_callback => format!("IntPtr{}", "*".repeat(*stars)),
-            _ if self.opaque.contains(name) => match (place, class, stars) {
-                (Place::Argument { releases: false }, Some(class), 1) => class.to_owned(),
-                (Place::Argument { releases: false }, Some(class), 2) => format!("out {class}"),
+            _ if self.opaque.contains(name) => match (place, handle_class(kind), stars) {
+                (Place::Argument, Some(_), 2) => "IntPtr*".to_owned(),
                 (_, _, 1) => "IntPtr".to_owned(),
                 _ => bail!("{name} with {stars} stars"),
             },
@@ -261,7 +304,11 @@ enum Place {
     Field,
     Callback,
     Result,
-    Argument { releases: bool },
+    Argument,
+}
+
+fn handle_class(kind: &CType) -> Option<&'static str> {
+    HANDLES.iter().find(|(handle, ..)| *handle == kind.name).map(|(_, class, _)| *class)
 }
 
 fn releases(function: &str) -> bool {

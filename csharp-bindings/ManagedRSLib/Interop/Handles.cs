@@ -30,6 +30,39 @@ namespace ManagedRSLib.ManagedRSLInterop
         {
             get { return Environment.HasShutdownStarted || AppDomain.CurrentDomain.IsFinalizingForUnload(); }
         }
+
+        /// <summary>Takes the pointer that a native function has created. It is null if the function has failed.</summary>
+        internal void Receive(IntPtr created)
+        {
+            SetHandle(created);
+        }
+    }
+
+    /// <summary>
+    /// Keeps a handle open during a native call. The runtime would do that for a SafeHandle argument, but mono keeps such an argument
+    /// only in a register, which its collector can miss once the call has called back. Mono then writes to the handle's old address.
+    /// </summary>
+    internal struct HandleUse : IDisposable
+    {
+        private readonly NativeHandle used;
+
+        internal HandleUse(NativeHandle handle)
+        {
+            used = handle ?? throw new ArgumentNullException("handle");
+            var isAdded = false;
+            // It throws if the handle is closed.
+            used.DangerousAddRef(ref isAdded);
+        }
+
+        internal IntPtr Pointer
+        {
+            get { return used.DangerousGetHandle(); }
+        }
+
+        public void Dispose()
+        {
+            used.DangerousRelease();
+        }
     }
 
     /// <summary>A machine, and the handle by which its callbacks find the managed object.</summary>

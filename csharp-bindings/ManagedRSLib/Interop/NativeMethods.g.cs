@@ -415,58 +415,155 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_tls_is_enabled();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_create(rsl_callbacks* callbacks, IntPtr ctx, out MachineHandle @out);
+        private static extern int rsl_machine_create(rsl_callbacks* callbacks, IntPtr ctx, IntPtr* @out);
+
+        internal static int rsl_machine_create(rsl_callbacks* callbacks, IntPtr ctx, out MachineHandle @out)
+        {
+            @out = new MachineHandle();
+            var native_out = IntPtr.Zero;
+            try { return rsl_machine_create(callbacks, ctx, &native_out); } finally { @out.Receive(native_out); }
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_initialize(MachineHandle machine, rsl_config* config, rsl_member_view* members_or_null, rsl_node* self_node, int version, int serialize_fast_reads, rsl_spawn* spawn_or_null, int independent_heartbeat);
+        private static extern int rsl_machine_initialize(IntPtr machine, rsl_config* config, rsl_member_view* members_or_null, rsl_node* self_node, int version, int serialize_fast_reads, rsl_spawn* spawn_or_null, int independent_heartbeat);
+
+        internal static int rsl_machine_initialize(MachineHandle machine, rsl_config* config, rsl_member_view* members_or_null, rsl_node* self_node, int version, int serialize_fast_reads, rsl_spawn* spawn_or_null, int independent_heartbeat)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_initialize(native_machine.Pointer, config, members_or_null, self_node, version, serialize_fast_reads, spawn_or_null, independent_heartbeat);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_replay(MachineHandle machine, byte* directory, ulong max_seq);
+        private static extern int rsl_machine_replay(IntPtr machine, byte* directory, ulong max_seq);
+
+        internal static int rsl_machine_replay(MachineHandle machine, byte* directory, ulong max_seq)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_replay(native_machine.Pointer, directory, max_seq);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_replay_to_checkpoint(MachineHandle machine, byte* directory, ulong max_seq, ulong checkpoint_seq, byte* checkpoint_dir);
+        private static extern int rsl_machine_replay_to_checkpoint(IntPtr machine, byte* directory, ulong max_seq, ulong checkpoint_seq, byte* checkpoint_dir);
+
+        internal static int rsl_machine_replay_to_checkpoint(MachineHandle machine, byte* directory, ulong max_seq, ulong checkpoint_seq, byte* checkpoint_dir)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_replay_to_checkpoint(native_machine.Pointer, directory, max_seq, checkpoint_seq, checkpoint_dir);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_is_running(MachineHandle machine);
+        private static extern int rsl_machine_is_running(IntPtr machine);
+
+        internal static int rsl_machine_is_running(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_is_running(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_bootstrap(MachineHandle machine, rsl_member_view* members, uint timeout_sec);
+        private static extern int rsl_machine_bootstrap(IntPtr machine, rsl_member_view* members, uint timeout_sec);
+
+        internal static int rsl_machine_bootstrap(MachineHandle machine, rsl_member_view* members, uint timeout_sec)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_bootstrap(native_machine.Pointer, members, timeout_sec);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_pause(MachineHandle machine);
+        private static extern int rsl_machine_pause(IntPtr machine);
+
+        internal static int rsl_machine_pause(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_pause(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_resume(MachineHandle machine);
+        private static extern int rsl_machine_resume(IntPtr machine);
+
+        internal static int rsl_machine_resume(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_resume(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set(MachineHandle machine, byte* name, byte* value);
+        private static extern int rsl_machine_set(IntPtr machine, byte* name, byte* value);
+
+        internal static int rsl_machine_set(MachineHandle machine, byte* name, byte* value)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set(native_machine.Pointer, name, value);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_use_new_service_defaults(MachineHandle machine);
+        private static extern int rsl_machine_use_new_service_defaults(IntPtr machine);
+
+        internal static int rsl_machine_use_new_service_defaults(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_use_new_service_defaults(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_use_fast_defaults(MachineHandle machine);
+        private static extern int rsl_machine_use_fast_defaults(IntPtr machine);
+
+        internal static int rsl_machine_use_fast_defaults(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_use_fast_defaults(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set_state_on_disk(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
+        private static extern int rsl_machine_set_state_on_disk(IntPtr machine, IntPtr make_durable, IntPtr ctx);
+
+        internal static int rsl_machine_set_state_on_disk(MachineHandle machine, IntPtr make_durable, IntPtr ctx)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set_state_on_disk(native_machine.Pointer, make_durable, ctx);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set_state_on_disk_with_id(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
+        private static extern int rsl_machine_set_state_on_disk_with_id(IntPtr machine, IntPtr make_durable, IntPtr ctx);
+
+        internal static int rsl_machine_set_state_on_disk_with_id(MachineHandle machine, IntPtr make_durable, IntPtr ctx)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set_state_on_disk_with_id(native_machine.Pointer, make_durable, ctx);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_unload(MachineHandle machine);
+        private static extern int rsl_machine_unload(IntPtr machine);
+
+        internal static int rsl_machine_unload(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_unload(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_unload_all();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_fail(MachineHandle machine, byte* reason_or_null);
+        private static extern int rsl_machine_fail(IntPtr machine, byte* reason_or_null);
+
+        internal static int rsl_machine_fail(MachineHandle machine, byte* reason_or_null)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_fail(native_machine.Pointer, reason_or_null);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_machine_destroy(IntPtr machine);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern void rsl_machine_abandon(MachineHandle machine);
+        private static extern void rsl_machine_abandon(IntPtr machine);
+
+        internal static void rsl_machine_abandon(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                rsl_machine_abandon(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_cancel_call(IntPtr reason);
@@ -475,7 +572,13 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern IntPtr rsl_take_cancel_reason();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set_exit_policy(MachineHandle machine, rsl_exit_policy* policy_or_null);
+        private static extern int rsl_machine_set_exit_policy(IntPtr machine, rsl_exit_policy* policy_or_null);
+
+        internal static int rsl_machine_set_exit_policy(MachineHandle machine, rsl_exit_policy* policy_or_null)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set_exit_policy(native_machine.Pointer, policy_or_null);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_swap_thread_notify(IntPtr* notify);
@@ -484,85 +587,249 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern void rsl_remove_notify(IntPtr notify);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_replicate(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint flags);
+        private static extern int rsl_machine_replicate(IntPtr machine, void* request, UIntPtr len, IntPtr cookie, uint flags);
+
+        internal static int rsl_machine_replicate(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint flags)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_replicate(native_machine.Pointer, request, len, cookie, flags);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_forward(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+        private static extern int rsl_machine_forward(IntPtr machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+
+        internal static int rsl_machine_forward(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_forward(native_machine.Pointer, request, len, cookie, timeout_ms);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_fast_read(MachineHandle machine, ulong max_seen, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+        private static extern int rsl_machine_fast_read(IntPtr machine, ulong max_seen, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+
+        internal static int rsl_machine_fast_read(MachineHandle machine, ulong max_seen, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_fast_read(native_machine.Pointer, max_seen, request, len, cookie, timeout_ms);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_consistent_read(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+        private static extern int rsl_machine_consistent_read(IntPtr machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
+
+        internal static int rsl_machine_consistent_read(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_consistent_read(native_machine.Pointer, request, len, cookie, timeout_ms);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_change_configuration(MachineHandle machine, rsl_member_view* members, IntPtr cookie);
+        private static extern int rsl_machine_change_configuration(IntPtr machine, rsl_member_view* members, IntPtr cookie);
+
+        internal static int rsl_machine_change_configuration(MachineHandle machine, rsl_member_view* members, IntPtr cookie)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_change_configuration(native_machine.Pointer, members, cookie);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_copy_state(MachineHandle machine, IntPtr cookie);
+        private static extern int rsl_machine_copy_state(IntPtr machine, IntPtr cookie);
+
+        internal static int rsl_machine_copy_state(MachineHandle machine, IntPtr cookie)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_copy_state(native_machine.Pointer, cookie);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_attempt_promotion(MachineHandle machine);
+        private static extern int rsl_machine_attempt_promotion(IntPtr machine);
+
+        internal static int rsl_machine_attempt_promotion(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_attempt_promotion(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_relinquish_primary(MachineHandle machine);
+        private static extern int rsl_machine_relinquish_primary(IntPtr machine);
+
+        internal static int rsl_machine_relinquish_primary(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_relinquish_primary(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_change_election_delay(MachineHandle machine, uint seconds);
+        private static extern int rsl_machine_change_election_delay(IntPtr machine, uint seconds);
+
+        internal static int rsl_machine_change_election_delay(MachineHandle machine, uint seconds)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_change_election_delay(native_machine.Pointer, seconds);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_allow_save_state(MachineHandle machine, int yes);
+        private static extern int rsl_machine_allow_save_state(IntPtr machine, int yes);
+
+        internal static int rsl_machine_allow_save_state(MachineHandle machine, int yes)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_allow_save_state(native_machine.Pointer, yes);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set_vote_payload(MachineHandle machine, ulong payload);
+        private static extern int rsl_machine_set_vote_payload(IntPtr machine, ulong payload);
+
+        internal static int rsl_machine_set_vote_payload(MachineHandle machine, ulong payload)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set_vote_payload(native_machine.Pointer, payload);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_set_accept_messages(MachineHandle machine, int accept);
+        private static extern int rsl_machine_set_accept_messages(IntPtr machine, int accept);
+
+        internal static int rsl_machine_set_accept_messages(MachineHandle machine, int accept)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_set_accept_messages(native_machine.Pointer, accept);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern ulong rsl_machine_current_sequence(MachineHandle machine);
+        private static extern ulong rsl_machine_current_sequence(IntPtr machine);
+
+        internal static ulong rsl_machine_current_sequence(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_current_sequence(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_get_set_id(MachineHandle machine, byte* set_id);
+        private static extern int rsl_machine_get_set_id(IntPtr machine, byte* set_id);
+
+        internal static int rsl_machine_get_set_id(MachineHandle machine, byte* set_id)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_get_set_id(native_machine.Pointer, set_id);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern ulong rsl_machine_highest_passed_sequence(MachineHandle machine);
+        private static extern ulong rsl_machine_highest_passed_sequence(IntPtr machine);
+
+        internal static ulong rsl_machine_highest_passed_sequence(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_highest_passed_sequence(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_is_stable(MachineHandle machine);
+        private static extern int rsl_machine_is_stable(IntPtr machine);
+
+        internal static int rsl_machine_is_stable(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_is_stable(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_has_pending_execution(MachineHandle machine);
+        private static extern int rsl_machine_has_pending_execution(IntPtr machine);
+
+        internal static int rsl_machine_has_pending_execution(MachineHandle machine)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_has_pending_execution(native_machine.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_current_primary(MachineHandle machine, rsl_node* @out);
+        private static extern int rsl_machine_current_primary(IntPtr machine, rsl_node* @out);
+
+        internal static int rsl_machine_current_primary(MachineHandle machine, rsl_node* @out)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_current_primary(native_machine.Pointer, @out);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_get_configuration(MachineHandle machine, out MemberSetHandle @out, uint* number_or_null);
+        private static extern int rsl_machine_get_configuration(IntPtr machine, IntPtr* @out, uint* number_or_null);
+
+        internal static int rsl_machine_get_configuration(MachineHandle machine, out MemberSetHandle @out, uint* number_or_null)
+        {
+            @out = new MemberSetHandle();
+            var native_out = IntPtr.Zero;
+            using (var native_machine = new HandleUse(machine))
+            try { return rsl_machine_get_configuration(native_machine.Pointer, &native_out, number_or_null); } finally { @out.Receive(native_out); }
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_replicas_health(MachineHandle machine, rsl_health* array, UIntPtr cap, UIntPtr* count);
+        private static extern int rsl_machine_replicas_health(IntPtr machine, rsl_health* array, UIntPtr cap, UIntPtr* count);
+
+        internal static int rsl_machine_replicas_health(MachineHandle machine, rsl_health* array, UIntPtr cap, UIntPtr* count)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_replicas_health(native_machine.Pointer, array, cap, count);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_replica_health(MachineHandle machine, byte* member_id, rsl_health* @out);
+        private static extern int rsl_machine_replica_health(IntPtr machine, byte* member_id, rsl_health* @out);
+
+        internal static int rsl_machine_replica_health(MachineHandle machine, byte* member_id, rsl_health* @out)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_replica_health(native_machine.Pointer, member_id, @out);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_stats(MachineHandle machine, rsl_stats* @out);
+        private static extern int rsl_machine_stats(IntPtr machine, rsl_stats* @out);
+
+        internal static int rsl_machine_stats(MachineHandle machine, rsl_stats* @out)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_stats(native_machine.Pointer, @out);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_engine_status(MachineHandle machine, rsl_engine_status* @out);
+        private static extern int rsl_machine_engine_status(IntPtr machine, rsl_engine_status* @out);
+
+        internal static int rsl_machine_engine_status(MachineHandle machine, rsl_engine_status* @out)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_engine_status(native_machine.Pointer, @out);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_log_files(MachineHandle machine, rsl_log_file* array, UIntPtr cap, UIntPtr* count);
+        private static extern int rsl_machine_log_files(IntPtr machine, rsl_log_file* array, UIntPtr cap, UIntPtr* count);
+
+        internal static int rsl_machine_log_files(MachineHandle machine, rsl_log_file* array, UIntPtr cap, UIntPtr* count)
+        {
+            using (var native_machine = new HandleUse(machine))
+                return rsl_machine_log_files(native_machine.Pointer, array, cap, count);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern UIntPtr rsl_member_set_count(MemberSetHandle set);
+        private static extern UIntPtr rsl_member_set_count(IntPtr set);
+
+        internal static UIntPtr rsl_member_set_count(MemberSetHandle set)
+        {
+            using (var native_set = new HandleUse(set))
+                return rsl_member_set_count(native_set.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern rsl_node* rsl_member_set_node(MemberSetHandle set, UIntPtr index);
+        private static extern rsl_node* rsl_member_set_node(IntPtr set, UIntPtr index);
+
+        internal static rsl_node* rsl_member_set_node(MemberSetHandle set, UIntPtr index)
+        {
+            using (var native_set = new HandleUse(set))
+                return rsl_member_set_node(native_set.Pointer, index);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern void* rsl_member_set_cookie(MemberSetHandle set, uint* len_or_null);
+        private static extern void* rsl_member_set_cookie(IntPtr set, uint* len_or_null);
+
+        internal static void* rsl_member_set_cookie(MemberSetHandle set, uint* len_or_null)
+        {
+            using (var native_set = new HandleUse(set))
+                return rsl_member_set_cookie(native_set.Pointer, len_or_null);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_member_set_free(IntPtr set);
@@ -574,49 +841,136 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_metrics_listen(byte* address_or_null, ushort* port_or_null);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_reader_open(byte* path, out ReaderHandle @out);
+        private static extern uint rsl_reader_open(byte* path, IntPtr* @out);
+
+        internal static uint rsl_reader_open(byte* path, out ReaderHandle @out)
+        {
+            @out = new ReaderHandle();
+            var native_out = IntPtr.Zero;
+            try { return rsl_reader_open(path, &native_out); } finally { @out.Receive(native_out); }
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_reader_close(IntPtr reader);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_reader_data_pointer(ReaderHandle reader, ulong want, void** data, ulong* got_or_null);
+        private static extern uint rsl_reader_data_pointer(IntPtr reader, ulong want, void** data, ulong* got_or_null);
+
+        internal static uint rsl_reader_data_pointer(ReaderHandle reader, ulong want, void** data, ulong* got_or_null)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_data_pointer(native_reader.Pointer, want, data, got_or_null);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_reader_read(ReaderHandle reader, IntPtr into, ulong want, ulong* got_or_null);
+        private static extern uint rsl_reader_read(IntPtr reader, IntPtr into, ulong want, ulong* got_or_null);
+
+        internal static uint rsl_reader_read(ReaderHandle reader, IntPtr into, ulong want, ulong* got_or_null)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_read(native_reader.Pointer, into, want, got_or_null);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_reader_skip(ReaderHandle reader, ulong count);
+        private static extern uint rsl_reader_skip(IntPtr reader, ulong count);
+
+        internal static uint rsl_reader_skip(ReaderHandle reader, ulong count)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_skip(native_reader.Pointer, count);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_reader_seek(ReaderHandle reader, ulong offset);
+        private static extern uint rsl_reader_seek(IntPtr reader, ulong offset);
+
+        internal static uint rsl_reader_seek(ReaderHandle reader, ulong offset)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_seek(native_reader.Pointer, offset);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern ulong rsl_reader_tell(ReaderHandle reader);
+        private static extern ulong rsl_reader_tell(IntPtr reader);
+
+        internal static ulong rsl_reader_tell(ReaderHandle reader)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_tell(native_reader.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern ulong rsl_reader_size(ReaderHandle reader);
+        private static extern ulong rsl_reader_size(IntPtr reader);
+
+        internal static ulong rsl_reader_size(ReaderHandle reader)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_size(native_reader.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern ulong rsl_reader_sequence(ReaderHandle reader);
+        private static extern ulong rsl_reader_sequence(IntPtr reader);
+
+        internal static ulong rsl_reader_sequence(ReaderHandle reader)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_sequence(native_reader.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern byte* rsl_reader_path(ReaderHandle reader);
+        private static extern byte* rsl_reader_path(IntPtr reader);
+
+        internal static byte* rsl_reader_path(ReaderHandle reader)
+        {
+            using (var native_reader = new HandleUse(reader))
+                return rsl_reader_path(native_reader.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_writer_create_like(ReaderHandle like, byte* path, out WriterHandle @out);
+        private static extern uint rsl_writer_create_like(IntPtr like, byte* path, IntPtr* @out);
+
+        internal static uint rsl_writer_create_like(ReaderHandle like, byte* path, out WriterHandle @out)
+        {
+            @out = new WriterHandle();
+            var native_out = IntPtr.Zero;
+            using (var native_like = new HandleUse(like))
+            try { return rsl_writer_create_like(native_like.Pointer, path, &native_out); } finally { @out.Receive(native_out); }
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_writer_write(WriterHandle writer, void* data, ulong len);
+        private static extern uint rsl_writer_write(IntPtr writer, void* data, ulong len);
+
+        internal static uint rsl_writer_write(WriterHandle writer, void* data, ulong len)
+        {
+            using (var native_writer = new HandleUse(writer))
+                return rsl_writer_write(native_writer.Pointer, data, len);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_writer_close(WriterHandle writer);
+        private static extern uint rsl_writer_close(IntPtr writer);
+
+        internal static uint rsl_writer_close(WriterHandle writer)
+        {
+            using (var native_writer = new HandleUse(writer))
+                return rsl_writer_close(native_writer.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_writer_abandon(WriterHandle writer);
+        private static extern uint rsl_writer_abandon(IntPtr writer);
+
+        internal static uint rsl_writer_abandon(WriterHandle writer)
+        {
+            using (var native_writer = new HandleUse(writer))
+                return rsl_writer_abandon(native_writer.Pointer);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern uint rsl_writer_finish(WriterHandle writer, byte* path);
+        private static extern uint rsl_writer_finish(IntPtr writer, byte* path);
+
+        internal static uint rsl_writer_finish(WriterHandle writer, byte* path)
+        {
+            using (var native_writer = new HandleUse(writer))
+                return rsl_writer_finish(native_writer.Pointer, path);
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_writer_free(IntPtr writer);
@@ -628,7 +982,14 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_checkpoint_set_members(byte* path, int version_or_0, rsl_member_view* members);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_checkpoint_get_members(byte* path, out MemberSetHandle @out);
+        private static extern int rsl_checkpoint_get_members(byte* path, IntPtr* @out);
+
+        internal static int rsl_checkpoint_get_members(byte* path, out MemberSetHandle @out)
+        {
+            @out = new MemberSetHandle();
+            var native_out = IntPtr.Zero;
+            try { return rsl_checkpoint_get_members(path, &native_out); } finally { @out.Receive(native_out); }
+        }
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern uint rsl_checkpoint_latest(byte* dir, byte* buffer, UIntPtr cap);
