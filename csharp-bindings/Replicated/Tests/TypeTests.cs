@@ -308,6 +308,10 @@ static class TypeTests
             Task.FromResult(Copy(new SortedSet<int>(Comparer<int>.Create((one, other) => other - one)))))).Message);
     }
 
+    [Test]
+    static async Task TheRefusalOfAnInnerComparerNamesItsCure() => Contains("Make the field static", (await Throws<NotSupportedException>(() =>
+        Task.FromResult(Copy(new HashSet<string>(new Trimming(StringComparer.OrdinalIgnoreCase)))))).Message);
+
     /// <summary>ShakeAsync compares the digests with those of a second process.</summary>
     [Test(Slow = true)]
     static async Task DrawnValuesComeBackAndHaveTheSameDigestsInASecondProcess()

@@ -86,7 +86,6 @@ internal abstract class Shape(Type type)
 
     private static Shape Make(Type type)
     {
-        const string Cure = "Use another type, give the field a [JsonConverter], or leave it out with [JsonIgnore]";
         if (Nullable.GetUnderlyingType(type) is Type inner)
         {
             return Of(inner) is LeafShape ? new LeafShape(type) : Of(inner);
@@ -117,7 +116,10 @@ internal abstract class Shape(Type type)
                 : new CollectionShape(type, item);
         }
         bool isOpaque = type.IsArray || type.IsPointer || (IsOfPlatform(type) && !type.IsInterface && !ObjectShape.IsTuple(type));
-        return isOpaque ? new UnsavableShape(type, $"its contents have no saved form. {Cure}") : new ObjectShape(type, platform);
+        string cure = type.IsAssignableTo(typeof(IComparer)) || type.IsAssignableTo(typeof(IEqualityComparer))
+            ? "Make the field static, or replace it with a bool or an enum that chooses the comparer"
+            : "Use another type, give the field a [JsonConverter], or leave it out with [JsonIgnore]";
+        return isOpaque ? new UnsavableShape(type, $"its contents have no saved form. {cure}") : new ObjectShape(type, platform);
     }
 }
 
