@@ -68,6 +68,7 @@ tests! {
     shake_names_a_broken_clause: "shake",
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
     usual_types_and_their_changes_work: "types",
+    the_deepest_state_fits_the_stack_of_a_callback: "deep",
     a_directory_of_the_first_serialize_opens: "kept",
 }
 

@@ -230,7 +230,7 @@ fn windows_cpp_programs() {
     }
 }
 
-/// Every test of `rsl_replicated.h` passes over the DLL.
+/// Every test of `rsl_replicated.h` passes over the DLL, except that of a daemon, which needs `fork`.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_replicated_in_cpp() {
@@ -245,7 +245,8 @@ fn windows_replicated_in_cpp() {
         let (code, text) = output(&exe, &words);
         (code != Some(0) || !text.ends_with("done\n")).then(|| format!("{test}: {code:?} {text}"))
     };
-    let failures: Vec<String> = tests.into_iter().filter_map(failure).collect();
+    let failures: Vec<String> =
+        tests.into_iter().filter(|test| *test != "daemon").filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

@@ -122,13 +122,6 @@ inline void types() {
     CHECK(saved(Limits<3>{{7}}) == std::string("\1\7\x80\x80\x80\0", 6));
     CHECK(loaded<Limits<2>>(std::string("\1\7\0", 3)).values[1] == 0);
 
-    Tree tree;
-    Tree* leaf = &tree;
-    for (int depth = 3; depth < rsl::detail::max_depth; depth += 2) leaf = &leaf->children[""];
-    CHECK(digest_of(loaded<Tree>(saved(tree))) == digest_of(tree));
-    leaf->children[""];
-    CHECK(thrown([&tree] { saved(tree); }).find("more than 4096 structs") != std::string::npos && digest_of(tree) != 0);
-
     // Bytes are taken a word at a time, and a later build may still widen them.
     std::set<std::uint64_t> of_texts;
     for (std::string text; text.size() < 20; text += text.size() % 3 ? '\0' : '\xff') {
@@ -149,6 +142,26 @@ inline void types() {
     // Another process has computed it.
     CHECK(digest_of(digests) == 6284577170073605925U);
 #endif
+}
+
+// A thread of the library has room for the deepest state, also where threads usually get a small stack, as on Windows.
+inline void deepest_state() {
+#ifdef __GLIBC__
+    pthread_attr_t small;
+    CHECK(pthread_attr_init(&small) == 0 && pthread_attr_setstacksize(&small, 1 << 20) == 0 && pthread_setattr_default_np(&small) == 0);
+#endif
+    const Replica bank = Replica::start(founder(1, 1)).value();
+    bank.ready().get();
+    const auto save_and_load = [](const Bank&) {
+        Tree tree;
+        Tree* leaf = &tree;
+        for (int depth = 3; depth < rsl::detail::max_depth; depth += 2) leaf = &leaf->children[""];
+        CHECK(digest_of(loaded<Tree>(saved(tree))) == digest_of(tree));
+        leaf->children[""];
+        CHECK(thrown([&tree] { saved(tree); }).find("more than 4096 structs") != std::string::npos && digest_of(tree) != 0);
+        return true;
+    };
+    CHECK(bank.read(save_and_load).get());
 }
 
 struct Basket {

@@ -17,6 +17,9 @@ use crate::fatal::c_text;
 use crate::guard::{self, Fail};
 use crate::system;
 
+/// The minimum stack of a callback. `rsl_replicated.h` saves and loads a state by recursion, up to its `max_depth`.
+const STACK_FOR_STATES: usize = 8 << 20;
+
 /// A running member, and a handle to the thread that runs its completion callbacks.
 pub(super) type Running = (Replicated<Foreign>, Caller);
 /// Holds the running member. It is empty while the member is stopped.
@@ -75,7 +78,7 @@ pub(super) fn starting<T>(
     check_process()?;
     system::notice_forks();
     system::keep_descriptors_from_children();
-    bindings::set_service_stack(system::stack_size());
+    bindings::set_service_stack(system::stack_size().max(STACK_FOR_STATES));
     let released = Arc::clone(&table.released);
     let start = std::panic::AssertUnwindSafe(|| start(table, Arc::clone(&released)));
     let started =
