@@ -19,6 +19,10 @@ fn of_package() -> Option<String> {
 }
 
 fn of_checkout() -> Option<String> {
+    // Each commit would compile the library again, with all its tests.
+    if std::env::var("PROFILE").ok()? != "release" {
+        return None;
+    }
     // A copy inside another repository must not take that one's commit.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "rsl-core/")?;
     // Cargo would build again each time for a file that does not exist.

@@ -1,4 +1,4 @@
-// The C++ of docs/SERVICES.md. `compat-tests/tests/manual.rs` checks that the page shows this code.
+// The C++ of docs/SERVICES.md. `compat-tests/tests/files/manual.rs` checks that the page shows this code.
 #include <fstream>
 #include <iomanip>
 #include <map>

@@ -107,8 +107,8 @@ pub use rsl_core_storage as storage;
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
 
-/// The version of the library with the commit that it was built from, such as `1.1.0 (commit 0123abcd)`. Without git the commit is
-/// `unknown`.
+/// The version of the library with the commit that it was built from, such as `1.1.0 (commit 0123abcd)`. In a debug build of a
+/// checkout, and without git, the commit is `unknown`.
 pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILT_COMMIT"), ")");
 
 /// The example in the README of the repository.

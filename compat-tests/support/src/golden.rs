@@ -43,16 +43,27 @@ fn complete(dir: PathBuf) -> Result<PathBuf> {
     Ok(dir)
 }
 
+/// The name of a subject, and the function that makes its trials from the directory of the recordings.
+pub type Subject = (&'static str, fn(&Path) -> Vec<Trial>);
+
 /// The `main` of a test program whose trials need the recordings. Without them it has no trial.
-pub fn run(arguments: &Arguments, trials: impl FnOnce(&Path) -> Vec<Trial>) -> ExitCode {
-    let failure = |why: String| vec![Trial::test("the_recordings_are_there", || Err(why.into()))];
-    let trials = match dir().map(|dir| dir.as_deref().map(trials)) {
-        Ok(None) => Vec::new(),
-        Ok(Some(trials)) if trials.is_empty() => failure("no recording was found".to_owned()),
-        Ok(Some(trials)) => trials,
-        Err(error) => failure(error.to_string()),
-    };
-    libtest_mimic::run(arguments, trials).exit_code()
+pub fn run(arguments: &Arguments, subjects: &[Subject]) -> ExitCode {
+    let failure = |why: String| Trial::test("the_recordings_are_there", || Err(why.into()));
+    let mut all = Vec::new();
+    match dir() {
+        Ok(None) => {}
+        Ok(Some(dir)) => {
+            for &(name, trials_in) in subjects {
+                let mut trials = trials_in(&dir);
+                if trials.is_empty() {
+                    trials.push(failure("no recording was found".to_owned()));
+                }
+                all.extend(trials.into_iter().map(|trial| trial.with_kind(name)));
+            }
+        }
+        Err(error) => all.push(failure(error.to_string())),
+    }
+    libtest_mimic::run(arguments, all).exit_code()
 }
 
 /// A trial for each test, which gets this directory.

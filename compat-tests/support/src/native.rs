@@ -64,8 +64,11 @@ pub fn outside_of_cargo(command: &mut Command) {
     }
 }
 
+/// The packages and features of the build that all tests share. The simulator's tests have an optimised build of their own.
+pub const TESTED: [&str; 3] = ["--workspace", "--exclude=rsl-sim", "--all-features"];
+
 /// Makes `cargo build` reuse the build of all tests. Only with an example do dependencies have the same features as there.
-pub const AS_FOR_TESTS: [&str; 4] = ["--workspace", "--all-features", "--example", "counter"];
+pub const AS_FOR_TESTS: [&str; 4] = [TESTED[0], TESTED[1], TESTED[2], "--example=counter"];
 
 /// A path below the target directory for a program of this thread: a test runs in a thread of its own.
 #[must_use]
@@ -217,13 +220,17 @@ impl Build {
     /// With what the compiler says.
     pub fn program(&self, sources: &[PathBuf], library: &Path, output: &Path) -> Result<()> {
         let mut command = self.command();
-        command.args(sources).arg("-o").arg(output).arg("-L").arg(library);
+        command.args(self.objects(sources)?).arg("-o").arg(output).arg("-L").arg(library);
         command.arg(format!("-Wl,-rpath,{}", library.display())).args(["-lrsl", "-lpthread"]);
         run(&mut command)
     }
 
+    fn objects(&self, sources: &[PathBuf]) -> Result<Vec<PathBuf>> {
+        sources.iter().map(|source| self.object(source)).collect()
+    }
+
     /// Compiles a source, unless an earlier call has compiled the same preprocessed text in the same way. Several tests and
-    /// steps need the host and the samples.
+    /// steps need the same programs.
     fn object(&self, source: &Path) -> Result<PathBuf> {
         let mut preprocess = self.command();
         let text = preprocess.arg("-E").arg(source).output().context("the compiler cannot be started")?;
@@ -231,8 +238,11 @@ impl Build {
         (format!("{preprocess:?}"), text.stdout, text.stderr).hash(&mut hasher);
         let directory = target().join("objects");
         let object = directory.join(format!("{:016x}.o", hasher.finish()));
+        std::fs::create_dir_all(&directory)?;
+        // Tests that begin together wait for the one that compiles.
+        let lock = std::fs::File::create(object.with_extension("lock"))?;
+        lock.lock()?;
         if !object.exists() {
-            std::fs::create_dir_all(&directory)?;
             let new = tempfile::NamedTempFile::new_in(&directory)?.into_temp_path();
             run(self.command().arg("-c").arg(source).arg("-o").arg(&new))?;
             new.persist(&object)?;
@@ -246,7 +256,7 @@ impl Build {
     /// With what the compiler says.
     pub fn static_program(&self, sources: &[PathBuf], library: &Path, output: &Path) -> Result<()> {
         let mut command = self.command();
-        command.args(sources).arg("-o").arg(output).arg(library.join("librsl.a"));
+        command.args(self.objects(sources)?).arg("-o").arg(output).arg(library.join("librsl.a"));
         command.args(["-lpthread", "-ldl", "-lm"]);
         run(&mut command)
     }
@@ -275,7 +285,7 @@ pub fn build_legacy_api_host() -> Result<PathBuf> {
     std::fs::create_dir_all(&output)?;
     let build = Build::new(Language::Cpp(11)).arg("-DRSL_NO_EXTENSIONS").arg("-DRSL_NO_C_NAMES");
     let program = output.join("rsl-host-legacy-api");
-    build.program(&[build.object(&root().join("compat-tests/cpp/host/main.cc"))?], &library, &program)?;
+    build.program(&[root().join("compat-tests/cpp/host/main.cc")], &library, &program)?;
     Ok(program)
 }
 
@@ -314,7 +324,7 @@ pub fn build_programs(release: bool) -> Result<Vec<PathBuf>> {
     for (name, language, source) in programs()? {
         let (new, program) = (stage.path().join(&name), output.join(&name));
         let build = Build::new(language).arg("-O1");
-        build.program(&[build.object(&source)?], &library, &new)?;
+        build.program(&[source], &library, &new)?;
         std::fs::rename(new, &program)?;
         built.push(program);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use compat_support::{managed, native};
 
-use crate::base::cargo::{ALL_TESTS, built_binary, cargo, simulator};
+use crate::base::cargo::{built_binary, cargo, simulator, simulator_tests, workspace_tests};
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
 use crate::base::{optimised, prerequisites};
@@ -22,10 +22,6 @@ use crate::suites::{dotnet, instructions, languages, mutants, sanitize};
 const SEEDS: u64 = 20_000;
 /// With these for each minute of a budget, the simulator takes about a quarter of it on two processors.
 const SEEDS_PER_MINUTE: u64 = 100;
-/// How the names of the tests in [`optimised_tests`] begin.
-const OPTIMISED: &str = "nightly_";
-/// The programs of `rsl-core/tests` that have such tests.
-const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
 /// The commit whose Rust API every release of this major version still offers.
 const BASELINE: &str = "67b4d860";
 
@@ -112,9 +108,8 @@ fn get_dotnet() -> Result<Outcome> {
 /// The ignored tests, except those that have a step of their own.
 fn long_tests() -> Result<Outcome> {
     prerequisites::install(&[("ip", "iproute2"), ("curl", "curl")])?;
-    let mut command = cargo();
-    command.args(["test", "--no-fail-fast"]).args(ALL_TESTS);
-    command.args(["--", "--ignored", "--skip", "windows_", "--skip", OPTIMISED]);
+    let mut command = workspace_tests();
+    command.args(["--", "--ignored", "--skip", "windows_"]);
     // These are not long. They are ignored only without the legacy source, and cannot run then.
     command.args(["--skip", "legacy_source_"]);
     let outcome = steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))?;
@@ -124,9 +119,7 @@ fn long_tests() -> Result<Outcome> {
 
 /// The large model checks, which need speed.
 fn optimised_tests() -> Result<Outcome> {
-    let mut command = optimised::tests();
-    command.args(OPTIMISED_PROGRAMS.iter().flat_map(|program| ["--test", program]));
-    steps::test_command(command.args(["--no-fail-fast", "--", "--ignored", "--show-output", OPTIMISED]))
+    steps::test_command(simulator_tests().args(["--", "--ignored", "--show-output"]))
 }
 
 fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {
@@ -176,23 +169,4 @@ fn fuzz(target: &str, seconds: u64) -> Result<Outcome> {
     let mut command = prerequisites::cargo_tool("fuzz", "0.13.2")?;
     command.args(["run", "-s", "none", target, "--", &time]).current_dir(root().join("rsl-core"));
     steps::command(command.env("RUSTC_BOOTSTRAP", "1"))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// The other steps skip these tests by name, so one in a program that is not listed would never run.
-    #[test]
-    fn every_optimised_test_is_in_a_listed_program() {
-        let sources = files(root(), &[".rs"]).unwrap();
-        let programs: BTreeSet<&str> = sources
-            .iter()
-            .filter(|source| source.text.contains(&format!("fn {OPTIMISED}")))
-            .filter_map(|source| source.path.trim_start_matches("rsl-core/tests/").split(['/', '.']).next())
-            .collect();
-        assert_eq!(programs, BTreeSet::from(OPTIMISED_PROGRAMS));
-    }
 }

@@ -103,7 +103,7 @@ fn check_sources(steps: &mut Steps) {
 fn test_workspace(steps: &mut Steps) {
     steps.run("tests", test_programs::run);
     steps.run("tests in the documentation", || {
-        steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
+        steps::test_command(cargo().args(["test", "--quiet", "--doc"]).args(native::TESTED))
     });
     native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
 }

@@ -23,13 +23,30 @@ pub(crate) const UNIT_TESTED: [&str; 10] = [
 
 /// Selects every test program. The slow ones have `test = false`, which keeps them out of a plain `cargo test`, and also out of
 /// `--tests` and `--all-targets`.
-pub(crate) const ALL_TESTS: [&str; 6] = ["--workspace", "--all-features", "--lib", "--bins", "--test", "*"];
+const ALL_PROGRAMS: [&str; 4] = ["--lib", "--bins", "--test", "*"];
 
-/// Builds the simulator and runs seeds. It is optimised, because it takes ten times as long otherwise.
+/// The build of the simulator, its tests and the model checks, which take ten times as long without optimisation.
+pub(crate) const SIMULATOR: [&str; 4] = ["--profile", "checked", "--package", "rsl-sim"];
+
+/// `cargo test` for every program but those of [`simulator_tests`].
+pub(crate) fn workspace_tests() -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).args(native::TESTED).args(ALL_PROGRAMS);
+    command
+}
+
+/// `cargo test` for the simulator's tests and the model checks.
+pub(crate) fn simulator_tests() -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).args(SIMULATOR).args(ALL_PROGRAMS);
+    command
+}
+
+/// Builds the simulator and runs seeds.
 pub(crate) fn simulator(seeds: &str, profile: &str) -> Command {
     let mut command = cargo();
-    command.args(["run", "--quiet", "--release", "--package", "rsl-sim", "--"]);
-    command.args(["--seeds", seeds, "--profile", profile]);
+    command.args(["run", "--quiet"]).args(SIMULATOR);
+    command.args(["--", "--seeds", seeds, "--profile", profile]);
     command
 }
 
@@ -38,7 +55,7 @@ pub(crate) fn own_tests(programs: &[&str]) -> Command {
     let mut command = cargo();
     command.args(["test", "--no-fail-fast"]).args(programs.iter().flat_map(|program| ["--test", program]));
     if native::is_workspace_built() {
-        command.args(["--workspace", "--all-features"]).env(native::RSL_IS_BUILT, "yes");
+        command.args(native::TESTED).env(native::RSL_IS_BUILT, "yes");
     } else {
         command.args(["--package", "compat-tests"]);
     }

@@ -4,25 +4,12 @@
 //! other choice would compile most of the library again.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Result, ensure};
 use compat_support::native;
 
 use crate::base::cargo::{built_binary, cargo};
-
-fn shared(subcommand: &str) -> Command {
-    let mut command = cargo();
-    command.args([subcommand, "--release", "--features", "rsl-ffi/rdma rsl-cli/rdma"]);
-    command.args(["--package", "rsl-core", "--package", "rsl-ffi", "--package", "rsl-cli"]);
-    command
-}
-
-/// `cargo test`; the caller selects the programs.
-pub(crate) fn tests() -> Command {
-    shared("test")
-}
 
 /// Builds the example `hot_path`. Gives its path.
 pub(crate) fn hot_path() -> Result<PathBuf> {
@@ -38,8 +25,10 @@ pub(crate) fn rsl() -> Result<PathBuf> {
 }
 
 fn build(targets: &[&str]) -> Result<()> {
-    // With an example, dependencies have the same features as for tests.
-    let status = shared("build").args(["--quiet", "--example", "hot_path"]).args(targets).status()?;
+    let mut command = cargo();
+    command.args(["build", "--release", "--features", "rsl-ffi/rdma rsl-cli/rdma"]);
+    command.args(["--package", "rsl-core", "--package", "rsl-ffi", "--package", "rsl-cli"]);
+    let status = command.args(["--quiet", "--example", "hot_path"]).args(targets).status()?;
     ensure!(status.success(), "the optimised build fails");
     Ok(())
 }

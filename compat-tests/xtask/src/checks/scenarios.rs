@@ -159,10 +159,10 @@ mod tests {
         assert!(!is("engine::tests::acceptor::more_votes", &unit));
         assert!(!is("engine::tests::acceptor2::votes", &unit));
         assert!(is("tls::tests::votes", &test("rsl-core/net/src/tls/mod.rs", "votes")));
-        assert!(is("votes", &test("migration/tests/demo.rs", "votes")));
+        assert!(is("demo::votes", &test("migration/tests/slow/demo.rs", "votes")));
         assert_eq!(Target::of(&unit).unwrap(), Target { package: "rsl-core/protocol".into(), file: None });
-        let process = Target::of(&test("migration/tests/demo.rs", "votes")).unwrap();
-        assert_eq!(process, Target { package: "migration".into(), file: Some("demo".into()) });
+        let process = Target::of(&test("migration/tests/slow/demo.rs", "votes")).unwrap();
+        assert_eq!(process, Target { package: "migration".into(), file: Some("slow".into()) });
         assert!(Target::of(&test("build.rs", "votes")).is_err());
         assert_eq!(result_line("test a::b ... ok"), Some(("a::b", Ended::Passed)));
         assert_eq!(result_line("test a - should panic ... FAILED"), Some(("a", Ended::Failed)));

@@ -23,7 +23,8 @@ const LIBRARY: [&str; 5] = [
     "rsl-core/net/src/",
 ];
 /// The snapshots of the formats and of the C ABI.
-const SNAPSHOTS: [&str; 2] = ["rsl-core/tests/formats/snapshots/", "compat-tests/tests/snapshots/c_abi"];
+const SNAPSHOTS: [&str; 2] =
+    ["rsl-core/tests/formats/snapshots/", "compat-tests/tests/programs/snapshots/programs__c_abi"];
 
 /// What is wrong, if these sources have the recorded version and another surface.
 pub(super) fn check(sources: &[Source], version: &str) -> Result<Option<String>> {

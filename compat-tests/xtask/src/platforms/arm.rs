@@ -26,7 +26,7 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: simulator under qemu", || {
         // The simulator computes too much to run in the emulator without optimisation.
         let mut cargo = cargo("test");
-        cargo.args(["--config", "profile.dev.opt-level=1", "--package", SIMULATOR, "--lib"]);
+        cargo.args(["--profile", "checked", "--package", SIMULATOR, "--lib"]);
         steps::test_command(cargo.args(["--", "--test-threads=2"]))
     });
 }

@@ -47,16 +47,13 @@ fn unit_tests() -> Result<Outcome> {
 fn golden_tests() -> Result<Outcome> {
     let mut cargo = cross_cargo("test");
     cargo.args(["--no-fail-fast", "--package", "compat-tests", "--package", "rsl-cli"]);
-    let of_library = ["wire", "net", "disk", "restore", "corruption", "replay"];
-    for test in of_library.into_iter().chain(["formats", "decode", "convert", "check_upgrade", "demo"]) {
-        cargo.arg("--test").arg(format!("golden_{test}"));
-    }
-    steps::test_command(&mut cargo)
+    // The C++ trials need a compiler, so `program_tests` has their counterpart.
+    steps::test_command(cargo.args(["--test", "golden", "--", "--skip", "[cpp]"]))
 }
 
 /// The tests of this machine that look at what was built, and run it under Wine.
 fn program_tests() -> Result<Outcome> {
-    let mut tests = own_tests(&["windows", "windows_libraries", "golden_cpp", "administration"]);
+    let mut tests = own_tests(&["programs", "golden"]);
     tests.args(["--", "windows_", "--ignored", "--test-threads=1"]);
     steps::test_command(&mut tests)
 }

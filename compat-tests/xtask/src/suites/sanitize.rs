@@ -27,11 +27,13 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         let probe =
             "echo 'int main() { return 0; }' | c++ -fsanitize=address,undefined -x c++ - -o /dev/null";
         needed(Command::new("sh").args(["-c", probe]), "libasan8 libubsan1 g++")?;
-        steps::test_command(own_tests(&["c_abi", "cpp_api"]).env(TEST_FLAGS, SANITIZERS))
+        steps::test_command(
+            own_tests(&["programs"]).args(["--", "c_abi::", "cpp_api::"]).env(TEST_FLAGS, SANITIZERS),
+        )
     });
     steps.run("Valgrind: C tests", || {
         prerequisites::install(&[prerequisites::VALGRIND])?;
-        steps::test_command(own_tests(&["c_abi"]).env(TEST_RUNNER, MEMCHECK))
+        steps::test_command(own_tests(&["programs"]).args(["--", "c_abi::"]).env(TEST_RUNNER, MEMCHECK))
     });
     steps.run("loom: request queue", || {
         let mut loom = cargo();

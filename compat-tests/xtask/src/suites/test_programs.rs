@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use compat_support::native;
 use serde::Deserialize;
 
-use crate::base::cargo::{ALL_TESTS, cargo};
+use crate::base::cargo::workspace_tests;
 use crate::base::steps::{self, Outcome};
 
 /// Programs that run at once.
@@ -103,8 +103,8 @@ fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<Outcome> {
 
 /// The test programs of the workspace, built.
 fn build() -> Result<Vec<Program>> {
-    let mut build = cargo();
-    build.args(["test", "--no-run", "--quiet"]).args(ALL_TESTS);
+    let mut build = workspace_tests();
+    build.arg("--no-run");
     build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
     let built = build.output().context("starting cargo")?;
     ensure!(built.status.success(), "the tests do not build");

@@ -192,7 +192,7 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
 
 /// The command that replays a seed, event for event.
 fn replay(seed: u64, profile: Profile) -> String {
-    let simulator = "cargo run --release --package rsl-sim --";
+    let simulator = "cargo run --profile checked --package rsl-sim --";
     format!("{simulator} --seed {seed} --profile {} --log full", name(profile))
 }
 

@@ -107,12 +107,13 @@ fn build_rust(name: &str, speed: bool) -> Result<PathBuf> {
         native::run(cargo.args(["--release", "--lib", "--package", "rsl-ffi"]))?;
         return Ok(native::target().join("release"));
     }
-    let (library, is_built) = (native::library(false)?, native::is_workspace_built());
-    native::run(cargo.args(if is_built {
-        ["--workspace", "--all-features"]
+    let library = native::library(false)?;
+    if native::is_workspace_built() {
+        cargo.args(native::TESTED);
     } else {
-        ["--package", "rsl-ffi"]
-    }))?;
+        cargo.args(["--package", "rsl-ffi"]);
+    }
+    native::run(&mut cargo)?;
     Ok(library)
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use super::patch::Catcher;
+use crate::base::cargo::SIMULATOR;
 use crate::base::sources::root;
 
 /// The packages whose unit tests may notice a mutant.
@@ -106,7 +107,7 @@ impl Bench {
             Catcher::Belonging => self.simulate(seeds * SWARM_FACTOR, "belonging"),
             Catcher::Releases => self.simulate(seeds, "releases"),
             Catcher::Tests => self.run_unit_tests(&PACKAGES, &[]),
-            Catcher::Model => self.run_tests(&["--package", "rsl-core", "--test", "model_check"], &[]),
+            Catcher::Model => self.run_tests(&[&SIMULATOR[..], &["--test", "model_check"]].concat(), &[]),
         }
     }
 
@@ -128,11 +129,10 @@ impl Bench {
 
     /// Up to the first cluster that breaks a rule.
     fn simulate(&self, seeds: u64, profile: &str) -> Result<Verdict> {
-        let built =
-            self.cargo(&["build", "--quiet", "--profile", "mutants", "--package", "rsl-sim"]).output()?;
+        let built = self.cargo(&["build", "--quiet"]).args(SIMULATOR).output()?;
         ensure!(built.status.success(), "it does not build:\n{}", String::from_utf8_lossy(&built.stderr));
         let name = format!("rsl-sim{}", std::env::consts::EXE_SUFFIX);
-        let mut command = Command::new(self.build.join("mutants").join(name));
+        let mut command = Command::new(self.build.join("checked").join(name));
         command.args(["--seeds", &format!("0..{seeds}"), "--profile", profile, "--json", "--no-shrink"]);
         let limit = LIMIT + LIMIT_PER_SEED * u32::try_from(seeds)?;
         let Some((status, output)) = self.run(&mut command, limit)? else {

@@ -1,0 +1,162 @@
+//! What has to hold in every state, and what a check has to reach.
+
+use rsl_core_protocol::engine::Role;
+use stateright::Property;
+
+use super::{Bounds, Cluster, State};
+
+type P = Property<Cluster>;
+
+/// The number of the last request of a check. Forwarded requests have the numbers above those of the others.
+const LAST: u64 = 1;
+
+impl Cluster {
+    /// Whether nobody has started an election since the first state.
+    fn is_first_term(&self, state: &State) -> bool {
+        let first = self.locals(&self.first().0.nodes)[0].promised;
+        self.locals(&state.nodes).iter().all(|local| local.promised == first)
+    }
+
+    pub(super) fn rules_and_goals(&self) -> Vec<P> {
+        let mut properties = vec![
+            P::always("one value is chosen", |model, state| model.history(state, |all| all.is_chosen_once())),
+            P::always("a primary has all chosen decrees", |model, state| {
+                model.history(state, |all| all.keeps_chosen())
+            }),
+            P::always("one value is executed", |model, state| {
+                model.history(state, |all| all.is_executed_once())
+            }),
+            P::always("promises are kept", |model, state| model.history(state, |all| all.broken().is_none())),
+        ];
+        if self.has_sequels {
+            properties.extend([
+                P::always("sequels keep the history", |model, state| {
+                    model.verdict(state).unsafe_because.is_none()
+                }),
+                P::always("a sound majority serves", |model, state| {
+                    model.verdict(state).stuck_because.is_none()
+                }),
+            ]);
+        }
+        if self.features.leases {
+            properties.extend(leases());
+        }
+        if self.bounds.forwards > 0 {
+            properties.extend(forwarding(self.bounds));
+        }
+        if self.bounds.closes > 0 {
+            properties.extend(fast_failover(self.bounds));
+        }
+        // The bounds must be wide enough for what a check is about.
+        let Bounds { rounds, requests, changes, lost_disks, lost_logs, .. } = self.bounds;
+        let sometimes = [
+            (
+                rounds > 0,
+                P::sometimes("another member leads", |model, state| {
+                    model.locals(&state.nodes)[1..].iter().any(|local| local.is_primary)
+                }),
+            ),
+            (
+                requests > 0,
+                P::sometimes("a request is executed", |model, state| {
+                    model.some_replica(state, |facts| facts.has_executed(LAST))
+                }),
+            ),
+            (
+                self.features.pipelining && !self.before.is_empty() && requests > 1,
+                P::sometimes("votes overlap", |model, state| {
+                    model.some_replica(state, |facts| facts.has_overlapping_votes)
+                }),
+            ),
+            // The sequels with all replicas demand that anyway.
+            (
+                lost_disks + lost_logs > 0 && !self.has_sequels,
+                P::sometimes("a member votes after its loss", |model, state| {
+                    model.some_replica(state, |facts| facts.has_lost && facts.is_sound())
+                }),
+            ),
+            (
+                changes > 0,
+                P::sometimes("the set changes", |model, state| {
+                    model
+                        .locals(&state.nodes)
+                        .iter()
+                        .any(|local| local.configuration as usize == model.sets.len())
+                }),
+            ),
+        ];
+        properties
+            .extend(sometimes.into_iter().filter_map(|(applies, property)| applies.then_some(property)));
+        properties
+    }
+}
+
+fn leases() -> Vec<P> {
+    vec![
+        // A reader may come at any moment. Between two states no decree passes, and leases only end.
+        P::always("nobody is ahead of a lease", |model, state| {
+            let locals = model.locals(&state.nodes);
+            let mut leases = locals.iter().filter_map(|local| local.leased);
+            leases.all(|leased| locals.iter().all(|other| other.passed <= leased))
+        }),
+        P::sometimes("member 1 has a lease after a step of the clocks", |model, state| {
+            state.left.ticks < model.bounds.ticks && model.locals(&state.nodes)[0].leased.is_some()
+        }),
+        P::sometimes("the next holder is ahead of a primary that has not noticed", |model, state| {
+            let locals = model.locals(&state.nodes);
+            locals[0].is_primary && locals.iter().any(|other| other.leased > Some(locals[0].passed))
+        }),
+    ]
+}
+
+fn forwarding(bounds: Bounds) -> Vec<P> {
+    let mut properties = vec![
+        P::always("a request is executed at most once", |model, state| {
+            let requests = u64::from(model.bounds.requests + model.bounds.forwards);
+            model.history(state, |all| (1..=requests).all(|request| all.executions(request) <= 1))
+        }),
+        P::always("a request that was not taken is not executed", |model, state| {
+            model.history(state, |all| {
+                let mut given_back = all.replicas.iter().flat_map(|facts| &facts.given_back);
+                given_back.all(|request| all.executions(*request) == 0)
+            })
+        }),
+        P::sometimes("a forwarded request is answered", |model, state| {
+            model.some_replica(state, |facts| facts.answered_under.is_some())
+        }),
+    ];
+    if bounds.rounds > 0 {
+        properties.push(P::sometimes("the next primary takes a request again", |model, state| {
+            model.some_replica(state, |facts| facts.answered_under > facts.forwarded_under)
+        }));
+    }
+    if bounds.ticks > 0 {
+        properties.push(P::sometimes("a request is given back as not taken", |model, state| {
+            model.some_replica(state, |facts| !facts.given_back.is_empty())
+        }));
+    }
+    properties
+}
+
+/// For three members, of which none is told to promote itself.
+fn fast_failover(bounds: Bounds) -> Vec<P> {
+    let mut properties = vec![
+        P::always("one closed connection starts no election", |model, state| {
+            model.bounds.closes - state.left.closes > 1 || model.is_first_term(state)
+        }),
+        // Before the first request nobody is behind, so nothing else ends a round without an election.
+        P::sometimes("a pre-vote fails", |model, state| {
+            state.left.rounds < model.bounds.rounds
+                && state.left.requests == model.bounds.requests
+                && model.is_first_term(state)
+                && model.locals(&state.nodes)[1..].iter().all(|local| local.role == Role::Secondary)
+        }),
+    ];
+    if bounds.ticks > 0 {
+        // In the first term neither a vote nor a heartbeat follows the last request.
+        properties.push(P::sometimes("a secondary executes after a Chosen message", |model, state| {
+            state.left.rounds == model.bounds.rounds && model.locals(&state.nodes)[1].facts.has_executed(LAST)
+        }));
+    }
+    properties
+}

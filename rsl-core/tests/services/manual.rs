@@ -1,0 +1,187 @@
+//! The service of `docs/SERVICES.md`, step by step. `compat-tests/tests/files/manual.rs` checks that the page shows this code.
+
+#![cfg(all(unix, feature = "testing", feature = "tls", feature = "metrics-server"))]
+
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+
+use rsl_core::replicated::Application;
+
+/// As in the README.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Sum(u64);
+
+impl Application for Sum {
+    type Command = u64;
+    type Answer = u64;
+
+    fn apply(&mut self, more: u64) -> u64 {
+        self.0 += more;
+        self.0
+    }
+
+    rsl_core::json_state!(Sum);
+}
+
+// One member, and five.
+
+use rsl_core::replica::Setup;
+use rsl_core::replicated::{Member, Replicated, Settings, StoreResult};
+use std::{path::Path, time::Duration};
+
+fn settings(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Settings> {
+    let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
+    let members: Vec<Member> = members.collect::<Result<_, _>>()?;
+    Ok(Settings::new(data, id, &members)?.wait_for_all_founders().setup(Setup::environment))
+}
+
+#[tokio::main]
+async fn main() -> StoreResult<()> {
+    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (id, addresses) = arguments.split_first().ok_or("usage: ID ADDRESS...")?;
+    let data = Path::new("data");
+    let sum = Replicated::start(settings(data, id, addresses)?, Sum::default).await?;
+    println!("wrote {}", sum.write_anywhere(&5, Duration::from_secs(60)).await?);
+    println!("read {}", sum.read(|sum| sum.0).await?);
+    Err(format!("ended: {:?}", sum.ended().await).into())
+}
+
+// A state on disk.
+
+use rsl_core::replicated::{Batch, DiskApplication, Notes, Snapshot};
+use std::io::{self, Read, Write};
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+/// The sum, the notes of the library, and their directory.
+struct Stored(u64, BTreeMap<u32, Vec<u8>>, PathBuf);
+
+fn open(directory: PathBuf) -> StoreResult<Stored> {
+    fs::create_dir_all(&directory)?;
+    let (sum, notes) = match fs::read(directory.join("sum")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
+        bytes => serde_json::from_slice(&bytes?)?,
+    };
+    Ok(Stored(sum, notes, directory))
+}
+
+impl DiskApplication for Stored {
+    type Command = u64;
+    type Answer = u64;
+
+    fn apply(&mut self, batch: Batch<'_, u64, u64>) -> StoreResult<()> {
+        self.1.extend(batch.run(|more, _| {
+            self.0 += more;
+            StoreResult::Ok(self.0)
+        })?);
+        Ok(())
+    }
+
+    fn sync(&mut self, notes: Notes) -> StoreResult<()> {
+        self.1.extend(notes);
+        let mut file = fs::File::create(self.2.join("new"))?;
+        file.write_all(&serde_json::to_vec(&(self.0, &self.1))?)?;
+        file.sync_all()?;
+        fs::rename(self.2.join("new"), self.2.join("sum"))?;
+        // Windows opens no directory. There the new name becomes durable with its file.
+        Ok(if cfg!(windows) { file } else { fs::File::open(&self.2)? }.sync_all()?)
+    }
+
+    fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self.1.get(&key).cloned())
+    }
+
+    fn snapshot(&self) -> StoreResult<Snapshot> {
+        let sum = self.0;
+        Ok(Box::new(move |file| write!(file, "{sum}")))
+    }
+
+    fn load(&mut self, file: &mut dyn Read) -> StoreResult<()> {
+        self.0 = io::read_to_string(file)?.parse()?;
+        Ok(())
+    }
+}
+
+// The tests.
+
+type Service = Replicated<rsl_core::replicated::OnDisk<Stored>>;
+
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Free addresses on loopback, in a part of it that is this process's own.
+fn addresses(count: u8) -> Vec<String> {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    let free = |last| {
+        let ip = Ipv4Addr::new(127, 1 + high % 63, low, last);
+        let is_free = |port: &u16| [*port, port + 1].iter().all(|at| TcpListener::bind((ip, *at)).is_ok());
+        format!("{ip}:{}", (9000..10_000).find(is_free).unwrap())
+    };
+    (1..=count).map(free).collect()
+}
+
+async fn start_stored(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Service> {
+    let store = open(data.join(format!("store-{id}")))?;
+    let sum = Replicated::start_on_disk(settings(data, id, addresses)?, store).await?;
+    Ok(sum)
+}
+
+async fn one_member_continues_after_a_restart(data: &Path) -> StoreResult<()> {
+    let (id, addresses) = ("1", &addresses(1));
+    for expected in [5, 10] {
+        let sum = Replicated::start(settings(data, id, addresses)?, Sum::default).await?;
+        assert_eq!(sum.write_anywhere(&5, WRITE_TIMEOUT).await?, expected);
+        assert_eq!(sum.read(|sum| sum.0).await?, expected);
+        sum.shutdown().await;
+    }
+    Ok(())
+}
+
+async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<()> {
+    let own = rcgen::generate_simple_self_signed(["rsl".to_owned()])?;
+    let certificates = data.join("certs");
+    fs::create_dir_all(&certificates)?;
+    fs::write(certificates.join("rsl.pem"), own.cert.pem() + &own.signing_key.serialize_pem())?;
+    let thumbprint = rsl_core::net::tls::Thumbprint::sha1(own.cert.der()).to_string();
+    rsl_core::replica::Tls::process()
+        .set_source(rsl_core::replica::CertificateSource::Directory(certificates))?;
+    let probes = "127.0.0.1:0";
+
+    rsl_core::replica::Tls::process().set_thumbprints(Some(&thumbprint), None, false, false)?;
+    let _server = rsl_core::metrics::Server::start(probes.parse()?)?;
+
+    let (five, mut set) = (addresses(5), Vec::new());
+    for id in ["1", "2", "3", "4", "5"] {
+        set.push(start_stored(data, id, &five).await?);
+    }
+    for (number, sum) in (1..).zip(&set) {
+        let id = rsl_core::replicated::RequestId { client: 1, number };
+        assert_eq!(sum.write_once_anywhere(id, &5, WRITE_TIMEOUT).await?, 5 * number);
+    }
+    let mut page = TcpStream::connect(_server.address())?;
+    page.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+    let page = io::read_to_string(page)?;
+    assert_eq!(page.lines().filter(|line| line.starts_with("rsl_tls{") && line.ends_with(" 1")).count(), 5);
+
+    let sum = &set[0];
+    sum.backup(data.join("sum.backup")).await?;
+    for sum in set {
+        sum.shutdown().await;
+    }
+
+    let (new, one) = (data.join("new"), addresses(1));
+    let members = [Member::new("1", &one[0])?];
+    rsl_core::replicated::restore_backup(&data.join("sum.backup"), &new, members[0].id(), &members)?;
+    for expected in [30, 35] {
+        let sum = start_stored(&new, "1", &one).await?;
+        assert_eq!(sum.write_anywhere(&5, WRITE_TIMEOUT).await?, expected);
+        sum.shutdown().await;
+    }
+    Ok(())
+}
+
+/// One test, because TLS is switched on for the whole process.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_steps_of_the_manual_work() -> StoreResult<()> {
+    let data = tempfile::tempdir()?;
+    one_member_continues_after_a_restart(&data.path().join("one")).await?;
+    five_members_with_tls_metrics_and_a_backup(&data.path().join("five")).await
+}
