@@ -33,8 +33,6 @@ pub(crate) fn trials() -> Vec<Trial> {
         Trial::test(name, move || test(&found.ok_or("there is no legacy source")?))
             .with_ignored_flag(sources.is_none())
     });
-    // They use fixed ports.
-    let arguments = Arguments { test_threads: Some(1), ..arguments };
     trials.collect()
 }
 

@@ -161,12 +161,8 @@ enum Command {
         #[arg(long)]
         record: bool,
     },
-    /// Everything that must pass before a change goes in; installs what it needs.
-    Test {
-        /// Run only the steps with this in their name; may be repeated.
-        #[arg(long, value_name = "PART")]
-        only: Vec<String>,
-    },
+    /// Run the tests, the linters and a few hundred seeds; installs what it needs.
+    Test(test::Args),
     /// Run the C and C++ tests under ASAN, UBSAN and Valgrind, and the request queue under loom.
     Sanitize {
         /// Run only the steps with this in their name; may be repeated.
@@ -208,7 +204,7 @@ fn main() -> ExitCode {
         Command::Age { percent } => languages::age(percent),
         Command::Arm => arm::run(),
         Command::Macos => Ok(macos::run()),
-        Command::Test { only } => test::run(only),
+        Command::Test(args) => test::run(args),
         Command::Sanitize { only } => sanitize::run(only),
         Command::Nightly(args) => nightly::run(args),
         Command::Release { only } => nightly::release(only),

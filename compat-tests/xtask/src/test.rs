@@ -1,13 +1,14 @@
-//! `cargo xtask test`: everything that must pass before a change goes in.
+//! `cargo xtask test`: the tests and linters, and with `--rest` the other checks of CI.
 
 use std::env;
+use std::ops::Range;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result};
 use compat_support::{golden, native};
 
-use crate::base::cargo::{built_binary, cargo, simulator};
+use crate::base::cargo::{built_binary, cargo, simulator, simulator_tests};
 use crate::base::prerequisites;
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
@@ -15,32 +16,45 @@ use crate::checks::spec::Selection;
 use crate::checks::{clauses, tidy};
 use crate::packages::install;
 use crate::platforms::windows_headers;
-use crate::suites::{dotnet, examples, readme, test_programs};
+use crate::suites::{dotnet, examples, languages, readme, test_programs};
 
 /// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
 const COMPLETE: &[&str] =
     &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
 
-/// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
-const SIMULATIONS: [(&str, &str, &str); 8] = [
-    (", with any faults together", "0..2000", "swarm"),
-    (", with the slips of operators", "0..700", "belonging"),
-    (", with releases of a service", "0..200", "releases"),
-    ("", "0..800", "ci"),
-    (", with old replicas", "0..240", "mixed"),
-    (", with many votes in flight", "0..400", "pipelining"),
-    (", with damaged disks", "0..400", "damage"),
-    (", with a minority down", "0..200", "minority"),
+/// The simulator's steps: what follows "simulator" in the name, the number of seeds, and the profile.
+const SIMULATIONS: [(&str, u32, &str); 8] = [
+    (", with any faults together", 2000, "swarm"),
+    (", with the slips of operators", 700, "belonging"),
+    (", with releases of a service", 200, "releases"),
+    ("", 800, "ci"),
+    (", with old replicas", 240, "mixed"),
+    (", with many votes in flight", 400, "pipelining"),
+    (", with damaged disks", 400, "damage"),
+    (", with a minority down", 200, "minority"),
 ];
+
+/// The tests run one of this many seeds, and `--rest` runs the others.
+const SHARE_OF_SEEDS: u32 = 16;
 
 /// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
 /// from scratch, and a panic names its line without them.
 const BUILD_SETTINGS: [(&str, &str); 2] =
     [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_RELEASE_DEBUG", "false")];
 
-/// Installs what is missing, runs the steps (all, or those with one of `only` in their name) and prints their summary. True
-/// when all passed.
-pub(crate) fn run(only: Vec<String>) -> Result<bool> {
+/// Which steps to run.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Run what CI runs after the tests: the other seeds, and the checks of the installation, the examples and the manual.
+    #[arg(long)]
+    rest: bool,
+    /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
+    #[arg(long, value_name = "PART")]
+    only: Vec<String>,
+}
+
+/// Installs what is missing, runs the steps and prints their summary. True when all passed.
+pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
     let unset: Vec<_> = BUILD_SETTINGS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
     if !unset.is_empty() {
         // Tests start cargo too, so every descendant needs the settings. Safe Rust sets variables for a child only.
@@ -50,27 +64,56 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     }
     // A wrong directory fails now, and not after the build.
     let has_recordings = golden::dir()?.is_some();
-    prerequisites::for_tests(only.is_empty())?;
+    let is_selection = !only.is_empty();
+    prerequisites::for_tests(!is_selection)?;
     let mut steps = Steps::only(only);
+    if !rest {
+        run_tests(&mut steps);
+        if !has_recordings && steps.includes("tests") {
+            steps.skip("golden tests", golden::LEFT_OUT);
+        }
+    }
+    if rest || is_selection {
+        run_rest(&mut steps)?;
+    }
+    Ok(steps.summary())
+}
 
+fn run_tests(steps: &mut Steps) {
     // These steps only compute, and build outside of `target/debug`. So they can use the time in which the others wait.
-    let mut computing = Vec::new();
-    if steps.includes("examples, built") {
-        computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
-    }
-    for (name, seeds, profile) in SIMULATIONS {
-        computing.push((format!("simulator{name}"), steps::when_idle(&simulator(seeds, profile))));
-    }
+    let mut computing =
+        vec![("model checks, tests of the simulator".to_owned(), steps::when_idle(&simulator_tests()))];
+    computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
     steps.beside(computing, |steps| {
         check_sources(steps);
         test_workspace(steps);
         test_products(steps);
     });
-    steps.run("examples", examples::test);
-    if !has_recordings && steps.includes("tests") {
-        steps.skip("golden tests", golden::LEFT_OUT);
+}
+
+fn run_rest(steps: &mut Steps) -> Result<()> {
+    // These steps need no program of the tests. They ask for the library with the tests' features, and so share that build.
+    native::WORKSPACE_IS_BUILT.store(true, Ordering::Relaxed);
+    let mut computing = Vec::new();
+    if steps.includes("examples, built") {
+        computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
     }
-    Ok(steps.summary())
+    computing.extend(simulations(|count| count / SHARE_OF_SEEDS..count));
+    steps.beside(computing, |steps| {
+        languages::add_guide_step(steps);
+        install::check(steps);
+        readme::add_steps(steps);
+    });
+    steps.run("examples", examples::test);
+    Ok(())
+}
+
+/// A step for each profile. `part` picks from its number of seeds.
+fn simulations(part: fn(u32) -> Range<u32>) -> impl Iterator<Item = (String, Command)> {
+    SIMULATIONS.into_iter().map(move |(name, count, profile)| {
+        let seeds = format!("{:?}", part(count));
+        (format!("simulator{name}, {seeds}"), steps::when_idle(&simulator(&seeds, profile)))
+    })
 }
 
 /// The steps that run none of our code.
@@ -118,12 +161,10 @@ fn test_products(steps: &mut Steps) {
         steps::named("demo", &rsl, "demo"),
     ];
     // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests of
-    // `Rsl.Replicated` take any that seem free, and the installation replaces the library, so those steps run alone.
+    // `Rsl.Replicated` take any that seem free, so that step runs alone.
     steps.beside(waiting, dotnet::add_steps);
     crate::packages::replicated_dotnet::add_steps(steps);
-    crate::suites::languages::add_steps(steps);
-    install::check(steps);
-    readme::add_steps(steps);
+    languages::add_set_step(steps);
     crate::suites::upgrades::usual(steps, &rsl);
 }
 

@@ -19,7 +19,7 @@ impl Set {
         let mut plan = Plan::new(3, extra);
         plan.hosts.iter_mut().for_each(|settings| settings.members.truncate(1));
         let mut set = plan.start_first(1, &ours());
-        set.replicate_five();
+        set.serve_five();
         set
     }
 
@@ -32,7 +32,7 @@ impl Set {
         let (before, primary) = (newest(self), self.wait_for_primary());
         self.ask(primary, "checkpoint");
         self.until("a new checkpoint at every member", |set| {
-            set.replicate_five();
+            set.serve_five();
             let now = newest(set);
             now.iter().zip(&before).all(|(new, old)| new != old && *new == now[0])
         });
@@ -40,7 +40,7 @@ impl Set {
     }
 
     /// Replicates five requests in five decrees. Returns the total number of executed requests.
-    fn replicate_five(&mut self) -> u64 {
+    fn serve_five(&mut self) -> u64 {
         self.until("the set serves", |set| {
             let Some(primary) = set.cluster.primary() else { return false };
             let answer = set.try_ask(primary, "replicate-random 5 16 1 10000");
@@ -69,7 +69,7 @@ fn a_known_member_needs_no_other_answer() {
     set.restart(1);
     assert_eq!(set.grow(3), "RSLSuccess");
     set.until("the change", |set| set.cluster.status(1).is_ok_and(|status| status["configNumber"] == 2));
-    assert!(set.replicate_five() >= 10);
+    assert!(set.serve_five() >= 10);
 }
 
 /// A primary that serves admits a new directory, although another member never answers.
@@ -77,14 +77,14 @@ fn a_known_member_needs_no_other_answer() {
 fn a_serving_primary_admits_a_new_directory() {
     // Three of five found the set. The fourth starts later; the fifth never does.
     let mut set = Plan::new(5, &[]).start_first(3, &ours());
-    set.replicate_five();
+    set.serve_five();
     set.restart(3);
     set.until("it votes", |set| {
         set.cluster.status(3).is_ok_and(|status| status["state"] == "StableSecondary")
     });
     let primary = set.wait_for_primary();
     set.cluster.kill((primary + 1) % 3);
-    assert!(set.replicate_five() >= 10);
+    assert!(set.serve_five() >= 10);
 }
 
 /// A member that first starts after the change is indistinguishable from a wiped one. It waits and
@@ -98,7 +98,7 @@ fn an_unknown_member_waits_for_the_operator() {
     set.until_said(1, &["ERROR", "it waits for 103"]);
     assert_eq!(set.cluster.primary(), None);
     assert!(set.vouch(1));
-    assert!(set.replicate_five() >= 10);
+    assert!(set.serve_five() >= 10);
     assert!(!set.dir(1).join("vouched").exists(), "the word counts once");
 }
 
@@ -113,12 +113,12 @@ fn a_wiped_founder_joins_its_set() {
         set.cluster.status(place).is_ok_and(|status| status["configNumber"] == 2 && is_stable(&status))
     };
     set.until("the change", |set| (0..3).all(|place| follows(set, place)));
-    let count = set.replicate_five();
+    let count = set.serve_five();
     set.cluster.kill(0);
     fs::remove_dir_all(set.dir(0)).unwrap();
     set.restart(0);
     set.until("the founder follows", |set| follows(set, 0));
-    assert!(set.replicate_five() >= count + 5);
+    assert!(set.serve_five() >= count + 5);
 }
 
 /// A sole member whose log was emptied does not restart with an empty history [HARD-398].
@@ -139,7 +139,7 @@ fn a_legacy_member_is_refused_in_version_7() {
     set.cluster.set_template(1, &legacy());
     set.restart(1);
     assert_eq!(set.grow(2), "RSLInvalidParameter");
-    assert_eq!(set.replicate_five(), 10);
+    assert_eq!(set.serve_five(), 10);
 }
 
 /// The third founder has met the first, and is gone before the set begins. The second is wiped later, and only the third can tell it
@@ -156,7 +156,7 @@ fn a_founder_that_has_met_the_absent_one_founds_nothing_without_it() {
     // The first must not wait for the third, so it forgets their meeting.
     fs::remove_dir_all(set.dir(0)).unwrap();
     (0..2).for_each(|place| set.restart(place));
-    set.replicate_five();
+    set.serve_five();
     set.kill_all();
     fs::remove_dir_all(set.dir(1)).unwrap();
     (1..3).for_each(|place| set.restart(place));
@@ -168,7 +168,7 @@ fn a_founder_that_has_met_the_absent_one_founds_nothing_without_it() {
 #[test]
 fn a_member_that_has_missed_a_change_starts_with_the_present_list() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).start(&ours());
-    set.replicate_five();
+    set.serve_five();
     set.agreed(5);
     set.kill_all();
     let present = vec![set.members[0].clone(), set.members[2].clone()];
@@ -182,14 +182,14 @@ fn a_member_that_has_missed_a_change_starts_with_the_present_list() {
     }
     set.cluster.kill(2);
     (0..2).for_each(|place| set.restart(place));
-    set.replicate_five();
+    set.serve_five();
     let primary = set.wait_for_primary();
     assert_eq!(set.ask(primary, &format!("changeconfig {}", Member::list(&present)))["rc"], "RSLSuccess");
     set.restart(2);
     set.until("it follows", |set| {
         set.cluster.status(2).is_ok_and(|status| status["configNumber"] == 2 && is_stable(&status))
     });
-    assert!(set.replicate_five() >= 15);
+    assert!(set.serve_five() >= 15);
 }
 
 /// The added members are a majority, and begin from the history of the first [V7-54].
@@ -198,11 +198,11 @@ fn a_set_of_one_without_a_checkpoint_grows_by_a_longer_list() {
     let mut set = Plan::new(3, &[]);
     set.hosts[0].members.truncate(1);
     let mut set = set.start_first(1, &ours());
-    set.replicate_five();
+    set.serve_five();
     set.cluster.kill(0);
     set.cluster.settings_mut(0).members = set.members.clone();
     set.restart_all();
-    assert!(set.replicate_five() >= 10);
+    assert!(set.serve_five() >= 10);
     set.agreed(10);
 }
 
@@ -210,7 +210,7 @@ fn a_set_of_one_without_a_checkpoint_grows_by_a_longer_list() {
 #[test]
 fn a_list_that_has_changed_in_version_2_serves_in_version_3() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).version(2).start(&ours());
-    let mut count = set.replicate_five();
+    let mut count = set.serve_five();
     set.agreed(count);
     let remaining = set.members[..2].to_vec();
     for version in [2, 3] {
@@ -222,7 +222,7 @@ fn a_list_that_has_changed_in_version_2_serves_in_version_3() {
             set.restart(place);
         }
         count += 5;
-        assert!(set.replicate_five() >= count);
+        assert!(set.serve_five() >= count);
     }
 }
 
@@ -235,10 +235,10 @@ fn an_empty_set_beside_a_history_names_that_directory() {
         (host.dir, host.members) = (volume.clone(), vec![host.member.clone()]);
     }
     let mut set = plan.start_first(1, &ours());
-    set.replicate_five();
+    set.serve_five();
     set.cluster.kill(0);
     set.restart(1);
-    set.replicate_five();
+    set.serve_five();
     assert!(!set.printed(1).contains("an empty set begins"));
     let renamed = set.cluster.settings_mut(0);
     renamed.member.id = "201".to_owned();
@@ -251,7 +251,7 @@ fn an_empty_set_beside_a_history_names_that_directory() {
 #[test]
 fn a_damaged_checkpoint_does_not_let_a_member_serve_with_another_list() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).start(&ours());
-    set.replicate_five();
+    set.serve_five();
     set.checkpoint_everywhere();
     set.kill_all();
     fs::write(newest_file(&set.dir(2), "codex").unwrap(), [7; 4096]).unwrap();
@@ -264,7 +264,7 @@ fn a_damaged_checkpoint_does_not_let_a_member_serve_with_another_list() {
     }
     set.cluster.settings_mut(2).members = set.members.clone();
     set.restart_all();
-    let count = set.replicate_five();
+    let count = set.serve_five();
     set.agreed(count);
 }
 
@@ -277,9 +277,9 @@ fn a_second_swap_follows_a_restore_with_the_legacy_program() {
         set.kill_all();
         (0..3).for_each(|place| set.cluster.set_template(place, &template));
         set.restart_all();
-        set.replicate_five();
+        set.serve_five();
     };
-    set.replicate_five();
+    set.serve_five();
     let checkpoint = set.checkpoint_everywhere();
     let backup = fs::read(set.dir(0).join(&checkpoint)).unwrap();
     (0..3).for_each(|_| swap(&mut set, ours()));
@@ -301,7 +301,7 @@ fn a_second_swap_follows_a_restore_with_the_legacy_program() {
         set.cluster.set_template(place, &ours());
         set.restart(place);
         set.status_when(place, is_stable);
-        let count = set.replicate_five();
+        let count = set.serve_five();
         set.agreed(count);
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod cargo;
 pub(crate) mod optimised;
 pub(crate) mod prerequisites;
+pub(crate) mod progress;
 pub(crate) mod sources;
 pub(crate) mod steps;
 pub(crate) mod tools;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
+use crate::base::progress::Work;
+
 /// Tests that ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -100,6 +102,7 @@ impl Steps {
             return;
         }
         println!("\n== {name}");
+        let _work = Work::begin(name);
         let start = Instant::now();
         let outcome = step().unwrap_or_else(|error| {
             println!("{error:#}");
@@ -125,7 +128,9 @@ impl Steps {
             for sender in vec![sender; AT_A_TIME] {
                 scope.spawn(move || {
                     while let Some((name, mut command)) = next() {
-                        let (start, output) = (Instant::now(), command.output());
+                        let _work = Work::begin(&name);
+                        let start = Instant::now();
+                        let output = command.output();
                         sender
                             .send((name, command, output, start.elapsed()))
                             .expect("the receiver outlives us");
@@ -136,14 +141,19 @@ impl Steps {
             for (name, command, output, took) in &ended {
                 println!("\n== {name}");
                 announce(&command);
-                let ok = output.as_ref().is_ok_and(|output| output.status.success());
-                match output {
+                let Outcome { ok, counts } = match output {
                     Ok(output) => {
-                        print!("{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()))
+                        let text = [output.stderr, output.stdout].concat();
+                        let text = String::from_utf8_lossy(&text);
+                        print!("{text}");
+                        Outcome::of_output(output.status.success(), &text)
                     }
-                    Err(error) => println!("it cannot be started: {error}"),
-                }
-                self.done.push(Step { name, ok, counts: Counts::one(ok), took });
+                    Err(error) => {
+                        println!("it cannot be started: {error}");
+                        Outcome::check(false)
+                    }
+                };
+                self.done.push(Step { name, ok, counts, took });
             }
         });
     }
@@ -191,6 +201,23 @@ impl Outcome {
     /// A step that is one check.
     pub(crate) fn check(ok: bool) -> Self {
         Self { ok, counts: Counts::one(ok) }
+    }
+
+    /// The tests that a command has reported. Any other command is one check.
+    fn of_output(ok: bool, output: &str) -> Self {
+        let reported = output.lines().filter_map(Counts::from_closing_line).map(|counts| Self { ok, counts });
+        match reported.reduce(Self::and) {
+            Some(tests) => Self::of_runner(ok, tests.counts).with_tests(),
+            None => Self::check(ok),
+        }
+    }
+
+    /// A test runner that dies reports no failed test, so it counts as one.
+    fn of_runner(ok: bool, mut counts: Counts) -> Self {
+        if !ok && counts.failed == 0 {
+            counts.failed = 1;
+        }
+        Self { ok, counts }
     }
 
     /// Nothing was run yet.
@@ -266,11 +293,7 @@ pub(crate) fn watch_tests(command: &mut Command, mut show: impl FnMut(&str)) -> 
         show(&line);
         counts.add(Counts::from_closing_line(&line).unwrap_or_default());
     }
-    let ok = child.wait()?.success();
-    if !ok && counts.failed == 0 {
-        counts.failed = 1;
-    }
-    Ok(Outcome { ok, counts })
+    Ok(Outcome::of_runner(child.wait()?.success(), counts))
 }
 
 fn announce(command: &Command) {
@@ -309,6 +332,14 @@ mod tests {
         some.run("bad", || anyhow::bail!("left out"));
         some.run("a good one", || Ok(Outcome::check(true)));
         assert!(some.summary());
+    }
+
+    #[test]
+    fn tests_beside_other_steps_are_counted() {
+        let two = "test result: ok. 2 passed; 0 failed; 1 ignored\n".repeat(2);
+        assert_eq!(Outcome::of_output(true, &two).counts, Counts { passed: 4, failed: 0, skipped: 2 });
+        assert_eq!(Outcome::of_output(false, &two).counts.failed, 1);
+        assert!(!Outcome::of_output(true, "test result: ok. 0 passed; 0 failed; 0 ignored").ok);
     }
 
     #[test]

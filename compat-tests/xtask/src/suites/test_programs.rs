@@ -14,13 +14,17 @@ use compat_support::native;
 use serde::Deserialize;
 
 use crate::base::cargo::workspace_tests;
+use crate::base::progress::Work;
 use crate::base::steps::{self, Outcome};
 
 /// Programs that run at once.
 const LANES: usize = 3;
 
+/// The programs that take longest. They begin first, so that none of them runs alone at the end.
+const LONGEST: [&str; 2] = ["compat-tests/programs", "migration/slow"];
+
 /// A program with tests that cargo has built.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq)]
 struct Program {
     /// Of the package; its tests look for their files there.
     directory: PathBuf,
@@ -57,7 +61,7 @@ impl Program {
         command
     }
 
-    /// Package and test, as in `rsl-core/kept_directories`.
+    /// Package and test, as in `rsl-core/formats`.
     fn name(&self) -> String {
         let part = |path: &Path| path.file_name().unwrap_or(OsStr::new("?")).to_string_lossy().into_owned();
         let file = part(&self.path);
@@ -89,10 +93,12 @@ fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<Outcome> {
     loop {
         let next = queue.lock().expect("no lane panics").next();
         let Some(program) = next else { return Ok(all) };
+        let work = Work::begin(&program.name());
         let start = Instant::now();
         // In one piece, when it is known: the lines of several programs would mix.
         let mut output = String::new();
         let outcome = steps::watch_tests(&mut program.command(), |line| {
+            work.observe(line);
             output.push_str(line);
             output.push('\n');
         })?;
@@ -111,8 +117,7 @@ fn build() -> Result<Vec<Program>> {
     let mut programs: Vec<_> =
         String::from_utf8_lossy(&built.stdout).lines().filter_map(Program::from_message).collect();
     ensure!(!programs.is_empty(), "cargo names no test program");
-    // The packages with the longest ones come first.
-    programs.sort();
+    programs.sort_by_key(|program| (!LONGEST.contains(&program.name().as_str()), program.name()));
     Ok(programs)
 }
 

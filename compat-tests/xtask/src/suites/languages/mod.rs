@@ -175,9 +175,13 @@ pub(crate) fn age(percent: u32) -> Result<bool> {
     ageing::run(&programs, percent).map(|()| true)
 }
 
-/// The guide and the checked load, for `cargo xtask test`.
-pub(crate) fn add_steps(steps: &mut Steps) {
+/// The code of the guide, for `cargo xtask test`.
+pub(crate) fn add_guide_step(steps: &mut Steps) {
     with_dotnet(steps, "manual: C++ and C#", |sdk| follow_guide(sdk).map(|()| Outcome::check(true)));
+}
+
+/// The checked load, for `cargo xtask test`.
+pub(crate) fn add_set_step(steps: &mut Steps) {
     with_dotnet(steps, "one set of three languages", |sdk| {
         checked_load::run(&build(sdk, false)?).map(|()| Outcome::check(true))
     });
