@@ -37,10 +37,8 @@ const SIMULATIONS: [(&str, u32, &str); 8] = [
 /// The tests run one of this many seeds, and `--rest` runs the others.
 const SHARE_OF_SEEDS: u32 = 16;
 
-/// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
-/// from scratch, and a panic names its line without them.
-const BUILD_SETTINGS: [(&str, &str); 2] =
-    [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_RELEASE_DEBUG", "false")];
+/// Incremental compilation lengthens a build from scratch, so the run turns it off, unless the caller has set this variable.
+const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 
 /// Which steps to run.
 #[derive(clap::Args)]
@@ -55,11 +53,10 @@ pub(crate) struct Args {
 
 /// Installs what is missing, runs the steps and prints their summary. True when all passed.
 pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
-    let unset: Vec<_> = BUILD_SETTINGS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
-    if !unset.is_empty() {
-        // Tests start cargo too, so every descendant needs the settings. Safe Rust sets variables for a child only.
+    if env::var_os(INCREMENTAL).is_none() {
+        // Tests start cargo too, so every descendant needs the setting. Safe Rust sets variables for a child only.
         let mut again = Command::new(env::current_exe()?);
-        again.args(env::args_os().skip(1)).envs(unset);
+        again.args(env::args_os().skip(1)).env(INCREMENTAL, "0");
         return Ok(again.status().context("xtask cannot start itself")?.success());
     }
     // A wrong directory fails now, and not after the build.

@@ -5,7 +5,7 @@ mod admissible;
 mod capture;
 mod compare;
 mod explained;
-mod replay;
+mod player;
 mod search;
 mod test_replica;
 
@@ -46,9 +46,9 @@ fn conversations(captures: &Path) -> Vec<Trial> {
 
 fn agrees<C: Consensus>(core: &str, run: &Path, id: &str) -> Result<(), Failed> {
     let capture = Capture::read(run)?;
-    let outcome = replay::replay::<C>(&capture, id, core == "engine")?;
+    let outcome = player::replay::<C>(&capture, id, core == "engine")?;
     if std::env::var_os("REPLAY_COUNTS").is_some() {
-        let replay::Outcome { matched, surplus, attempts, ended, .. } = &outcome;
+        let player::Outcome { matched, surplus, attempts, ended, .. } = &outcome;
         let run = run.display();
         eprintln!("{core} {run} {id}: {matched} matched, {surplus} surplus, {attempts} orders, {ended:?}");
     }

@@ -2,7 +2,7 @@
 
 use rsl_core::engine::ConnectionId;
 
-use super::replay::Deviation;
+use super::player::Deviation;
 
 /// How many of the latest choices are changed.
 const CHOICES: usize = 60;

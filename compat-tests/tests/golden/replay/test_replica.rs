@@ -148,7 +148,7 @@ impl<C: Consensus> TestReplica<C> {
             status.promised,
             status.configuration,
             self.executed,
-            self.now.since(super::replay::EPOCH)
+            self.now.since(super::player::EPOCH)
         )
     }
 
