@@ -170,6 +170,15 @@ groups:
           summary: "The TLS certificate of replica {{ $labels.replica }} expires in {{ $value | humanizeDuration }}"
           description: "Put a new certificate beside it, with a thumbprint or subject that every member accepts. The replica switches to the new one before the date."
           runbook: "docs/RECOVERY.md#a-certificate-expires"
+      - alert: RslCertificateFlawed
+        expr: rsl_tls_certificate_flawed == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The TLS certificates of replica {{ $labels.replica }} have a flaw"
+          description: "Do not restart the replica, which may still use earlier certificates. Its log names the flaw."
+          runbook: "docs/RECOVERY.md#a-certificate-has-a-flaw"
       - alert: RslDamagedFiles
         expr: rsl_damaged_files > 0
         labels:

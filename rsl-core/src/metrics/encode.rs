@@ -362,6 +362,8 @@ impl Families<'_, '_> {
         self.gauge_of_loop("tls_certificate_expiry_timestamp_seconds", help, |part| {
             part.tls.certificate_expires()?.duration_since(UNIX_EPOCH).ok()
         })?;
+        let help = "1 if the certificate that a restart would present is missing, invalid or refused";
+        self.gauge_of_loop("tls_certificate_flawed", help, |part| Some(part.tls.is_flawed()))?;
         self.counter("messages_received", "Messages from other replicas", |r| r.totals.messages_in)?;
         self.counter("messages_sent", "Messages to other replicas", |r| r.totals.messages_out)?;
         let help = "Messages and packets that were dropped";

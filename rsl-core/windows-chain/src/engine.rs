@@ -138,14 +138,24 @@ impl Chain {
         }
     }
 
+    fn flaws(&self) -> u32 {
+        // SAFETY: the context lives as long as `self`.
+        unsafe { (*self.context).TrustStatus.dwErrorStatus }
+    }
+
+    /// Whether a certificate of the chain is known to be revoked.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.flaws() & CERT_TRUST_IS_REVOKED != 0
+    }
+
     /// Applies the SSL policy, without a host name.
     ///
     /// # Errors
     /// When anything is wrong but missing information about revocation.
     pub fn validate(&self) -> io::Result<Revocation> {
-        // SAFETY: the context lives as long as `self`.
-        let flaws = unsafe { (*self.context).TrustStatus.dwErrorStatus };
-        if flaws & CERT_TRUST_IS_REVOKED != 0 {
+        let flaws = self.flaws();
+        if self.is_revoked() {
             return Err(io::Error::other("Windows reports a certificate of the chain as revoked"));
         }
         let mut ssl = HTTPSPolicyCallbackData {

@@ -25,6 +25,8 @@ impl Tls {
     pub const fn is_enabled(&self) -> bool { false }
     pub const fn is_refusing(&self) -> bool { false }
     pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
+    pub const fn is_flawed(&self) -> bool { false }
+    pub fn register(&self, member: MemberId) -> Arc<MemberId> { Arc::new(member) }
     pub const fn checks_members(&self) -> bool { false }
     pub(crate) const fn ends_refused(&self) -> bool { false }
     pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }

@@ -5,9 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::pki_types::UnixTime;
 
-use super::files::{CertificateSource, Certificates};
-use super::own::{Choice, candidates, choose, no_certificate};
+use super::files::{CertificateSource, Certificates, Content};
+use super::own::{Choice, SelfCheck, candidates, no_certificate};
 use super::policy::{Policy, Rules};
+use super::revocation::Lists;
 use super::switch::Mode;
 use super::verifier::configurations;
 use super::x509::expiry;
@@ -17,110 +18,219 @@ use super::{Thumbprint, TlsError};
 /// cause may be external, such as a missing system root or a missing permission to use a key.
 const RETRY: u64 = 60;
 
+/// Certificates, and the policy that trusts them.
+#[derive(Debug)]
+struct Loaded {
+    certificates: Certificates,
+    policy: Arc<Policy>,
+}
+
+impl Loaded {
+    fn new(rules: &Rules, certificates: Certificates) -> Loaded {
+        Loaded { policy: Arc::new(Policy::new(rules.clone(), &certificates)), certificates }
+    }
+
+    fn choose(&self, check: SelfCheck<'_>) -> Option<Choice> {
+        check.choose(candidates(&self.policy.rules, &self.certificates), &self.policy)
+    }
+}
+
+/// What stays in use while the present content of the source does worse in the self-check.
+#[derive(Debug)]
+struct Fallback {
+    /// The last content that was in use by itself.
+    earlier: Certificates,
+    /// That content and the present one, so that new authorities and revocation lists apply at once.
+    merged: Loaded,
+}
+
+impl Fallback {
+    fn choose(&self, check: SelfCheck<'_>) -> Option<Choice> {
+        let Loaded { certificates, policy } = &self.merged;
+        let mut candidates = candidates(&policy.rules, certificates);
+        // A new certificate comes last, because it may pass only thanks to an issuer that the peers lack.
+        candidates.sort_by_key(|own| !self.earlier.own.iter().any(|earlier| Arc::ptr_eq(earlier, own)));
+        check.choose(candidates, policy)
+    }
+}
+
 /// The source, the certificates and the policy behind the current TLS settings.
 #[derive(Debug)]
 pub(super) struct Active {
     source: CertificateSource,
-    /// A hash of the contents of the certificate source, or `None` if that source could not be read.
-    digest: Option<Thumbprint>,
-    loaded: UnixTime,
-    /// Whether the last reload found no certificate for this process, so that the previous certificates are still in use.
-    is_stale: bool,
-    certificates: Certificates,
-    policy: Arc<Policy>,
+    /// A hash of the content of the source, or why the source cannot be read.
+    digest: Result<Thumbprint, String>,
+    loaded_at: UnixTime,
+    /// What the source held when it was last read.
+    present: Loaded,
+    fallback: Option<Fallback>,
     choice: Choice,
+    /// What a restart would meet, if earlier certificates stay in use because of it.
+    source_flaw: Option<String>,
 }
 
 impl Active {
-    pub(super) fn new(rules: &Rules, source: CertificateSource, now: UnixTime) -> Result<Active, TlsError> {
+    /// Reads the source. The certificates of `previous` remain as the fallback, unless the service names
+    /// other thumbprints now.
+    pub(super) fn new(
+        rules: &Rules,
+        source: CertificateSource,
+        previous: Option<&Active>,
+        check: SelfCheck<'_>,
+    ) -> Result<Active, TlsError> {
         let content = source.read()?;
-        let certificates = content.decode();
-        let policy = Arc::new(Policy::new(rules.clone(), &certificates));
-        let choice = choose(&candidates(rules, &certificates), &policy, now)
-            .ok_or_else(|| no_certificate(rules, &source, &certificates))?;
-        let digest = Some(content.digest());
-        let active = Active { source, digest, loaded: now, is_stale: false, certificates, policy, choice };
+        let present = Loaded::new(rules, content.decode());
+        let choice =
+            present.choose(check).ok_or_else(|| no_certificate(rules, &source, &present.certificates))?;
+        let previous = previous.filter(|previous| previous.rules().thumbprints == rules.thumbprints);
+        let mut active = Active {
+            source,
+            digest: Ok(content.digest()),
+            loaded_at: check.now,
+            fallback: previous.map(|previous| previous.fallback_for(&present)),
+            present,
+            choice,
+            source_flaw: None,
+        };
+        if active.fallback.is_some() {
+            active.select(check);
+        }
         active.report();
         Ok(active)
     }
 
-    pub(super) fn mode(&self) -> Result<Mode, TlsError> {
-        let own = &self.choice.own;
-        let expires = expiry(&own.cert[0]).and_then(|end| UNIX_EPOCH.checked_add(Duration::from_secs(end)));
-        let (client, server) = configurations(Arc::clone(own), Arc::clone(&self.policy))?;
-        Ok(Mode::Tls { client, server, policy: Some(Arc::clone(&self.policy)), expires })
+    fn rules(&self) -> &Rules {
+        &self.present.policy.rules
     }
 
-    /// Reloads the certificates if they have changed, and selects this process's certificate again. Returns whether the TLS configuration
-    /// must be rebuilt.
-    pub(super) fn refresh(&mut self, now: UnixTime) -> bool {
-        let is_reloaded = self.reload(now);
-        let candidates = candidates(&self.policy.rules, &self.certificates);
-        let Some(choice) = choose(&candidates, &self.policy, now) else { return is_reloaded };
-        let is_other = choice.own.cert[0] != self.choice.own.cert[0];
-        let has_news = is_reloaded || is_other || choice.flaw != self.choice.flaw;
-        self.choice = choice;
-        if is_other {
-            let thumbprint = Thumbprint::sha1(&self.choice.own.cert[0]);
-            tracing::info!(%thumbprint, "new connections show another TLS certificate");
-        }
+    const fn is_flawed(&self) -> bool {
+        self.source_flaw.is_some() || self.choice.flaw.is_some()
+    }
+
+    pub(super) fn mode(&self) -> Result<Mode, TlsError> {
+        let Choice { own, policy, .. } = &self.choice;
+        let expires = expiry(&own.cert[0]).and_then(|end| UNIX_EPOCH.checked_add(Duration::from_secs(end)));
+        let (client, server) = configurations(Arc::clone(own), Arc::clone(policy))?;
+        Ok(Mode::Tls {
+            client,
+            server,
+            policy: Some(Arc::clone(policy)),
+            expires,
+            is_flawed: self.is_flawed(),
+        })
+    }
+
+    /// Reloads the certificates if they have changed, and selects this process's certificate again. Returns
+    /// whether the TLS configuration must be rebuilt.
+    pub(super) fn refresh(&mut self, check: SelfCheck<'_>) -> bool {
+        let is_reloaded = self.reload(check.now);
+        let has_news = self.select(check) || is_reloaded;
         if has_news {
             self.report();
         }
-        is_reloaded || is_other
+        has_news
     }
 
-    /// Reloads the certificates if needed. Returns whether there is a new policy.
+    /// Reloads the certificates if needed, and returns whether it was.
     fn reload(&mut self, now: UnixTime) -> bool {
         let content = self.source.read();
-        let digest = content.as_ref().ok().map(|content| content.digest());
-        let is_troubled = self.is_stale || self.choice.flaw.is_some();
-        if digest == self.digest && !(is_troubled && now.as_secs().abs_diff(self.loaded.as_secs()) >= RETRY) {
+        let digest = content.as_ref().map(Content::digest).map_err(ToString::to_string);
+        let is_due = self.is_flawed() && now.as_secs().abs_diff(self.loaded_at.as_secs()) >= RETRY;
+        if digest == self.digest && !is_due {
             return false;
         }
-        (self.digest, self.loaded, self.is_stale) = (digest, now, true);
-        let mut found = match content {
-            Ok(content) => content.decode(),
-            Err(error) => {
-                tracing::error!(%error, "the earlier TLS certificates stay in use");
-                return false;
-            }
-        };
-        let rules = self.policy.rules.clone();
-        if candidates(&rules, &found).is_empty() {
-            let error = no_certificate(&rules, &self.source, &found);
-            tracing::error!(%error, "the earlier TLS certificates stay in use");
-            // The reload found no suitable certificate for this process, so keep the previous ones. Still add the newly read certificates
-            // and revocation lists, so that they take effect before the certificate source is repaired.
-            let own = &mut self.certificates.own;
-            own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
-            own.extend(found.own);
-            found.lists.keep(&self.certificates.lists, |_| true);
-            self.certificates.lists = found.lists;
-        } else {
+        self.digest = digest;
+        self.loaded_at = now;
+        if let Ok(content) = content {
             tracing::info!(path = %self.source.path().display(), "TLS certificates were read again");
-            // If a file has become unusable, keep the revocation lists that were read from it earlier. Do this for any file: a failed
-            // download leaves an empty file, whose name may not show that it held a revocation list.
-            found
-                .lists
-                .keep(&self.certificates.lists, |path| found.useless.iter().any(|useless| useless == path));
-            (self.certificates, self.is_stale) = (found, false);
+            let mut found = content.decode();
+            // A file that has become unusable keeps its revocation lists, whatever its name: a failed
+            // download leaves an empty file.
+            found.lists.keep(self.lists(), |path| found.useless.iter().any(|useless| useless == path));
+            let next = Loaded::new(self.rules(), found);
+            self.fallback = Some(self.fallback_for(&next));
+            self.present = next;
         }
-        self.policy = Arc::new(Policy::new(rules, &self.certificates));
         true
     }
 
+    fn lists(&self) -> &Lists {
+        &self.fallback.as_ref().map_or(&self.present, |fallback| &fallback.merged).certificates.lists
+    }
+
+    fn fallback_for(&self, next: &Loaded) -> Fallback {
+        let earlier = self.fallback.as_ref().map_or(&self.present.certificates, |fallback| &fallback.earlier);
+        let mut merged = next.certificates.clone();
+        // The earlier ones come first, because a certificate may have lost the issuers that are sent with it.
+        merged.own.splice(..0, earlier.own.iter().cloned());
+        for (all, kept) in [
+            (&mut merged.roots, &earlier.roots),
+            (&mut merged.own_roots, &earlier.own_roots),
+            (&mut merged.intermediates, &earlier.intermediates),
+        ] {
+            all.retain(|certificate| !kept.contains(certificate));
+            all.extend_from_slice(kept);
+        }
+        // An authority must not outlive its revocations.
+        merged.lists.keep(self.lists(), |_| true);
+        Fallback { earlier: earlier.clone(), merged: Loaded::new(&next.policy.rules, merged) }
+    }
+
+    /// Chooses from the present content, or from the fallback if that does better. Returns whether anything
+    /// has changed.
+    fn select(&mut self, check: SelfCheck<'_>) -> bool {
+        let kept = self.fallback.as_ref().and_then(|fallback| fallback.choose(check));
+        let (choice, source_flaw) = match (self.present.choose(check), kept) {
+            (None, None) => return false,
+            (None, Some(kept)) => (
+                kept,
+                Some(no_certificate(self.rules(), &self.source, &self.present.certificates).to_string()),
+            ),
+            (Some(new), Some(kept)) if kept.rank < new.rank => {
+                let flaw = new.flaw.as_deref().unwrap_or("it is about to expire");
+                (kept, Some(format!("certificate {}: {flaw}", Thumbprint::sha1(&new.own.cert[0]))))
+            }
+            (Some(new), _) => {
+                // An unusable revocation list fails every certificate, so it shows nothing about either.
+                if new.flaw.is_none() || self.present.certificates.lists.unusable.is_empty() {
+                    self.fallback = None;
+                }
+                (new, None)
+            }
+        };
+        let source_flaw = self.digest.clone().err().or(source_flaw);
+        let is_other = choice.own.cert[0] != self.choice.own.cert[0];
+        if is_other {
+            let thumbprint = Thumbprint::sha1(&choice.own.cert[0]);
+            tracing::info!(%thumbprint, "new connections show another TLS certificate");
+        }
+        let has_news = is_other || choice.flaw != self.choice.flaw || source_flaw != self.source_flaw;
+        self.choice = choice;
+        self.source_flaw = source_flaw;
+        has_news
+    }
+
     fn report(&self) {
-        for reason in &self.certificates.ignored {
+        for reason in &self.present.certificates.ignored {
             tracing::warn!(reason, "a certificate file is ignored, or a part of it");
         }
-        if self.policy.rules.validate_chain && self.policy.rules.check_revocation {
-            for reason in &self.certificates.lists.unusable {
+        if self.rules().validate_chain && self.rules().check_revocation {
+            for reason in &self.lists().unusable {
                 tracing::error!(
                     reason,
                     "a revocation list cannot be used: peers are refused until it is repaired or removed"
                 );
             }
+        }
+        if let Some(reason) = &self.source_flaw {
+            tracing::error!(
+                alert = true,
+                reason,
+                "the earlier TLS certificates stay in use, but a restart would lose them (see docs/RECOVERY.md#a-certificate-has-a-flaw)"
+            );
+        }
+        if let Some((thumbprint, reason)) = &self.choice.skipped {
+            tracing::warn!(%thumbprint, reason, "the preferred TLS certificate is not presented");
         }
         if let Some(reason) = &self.choice.flaw {
             let thumbprint = Thumbprint::sha1(&self.choice.own.cert[0]);

@@ -89,6 +89,13 @@ impl Trust {
         self.roots.contains(certificate) || self.own_roots.contains(certificate)
     }
 
+    /// Whether a list of its issuer revokes this certificate, whatever else is wrong with it.
+    pub(super) fn is_revoked(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Some(parsed) = parse(certificate) else { return false };
+        let issuers = self.issuers_of(&parsed).iter().filter(|issuer| is_signed_by(certificate, issuer));
+        issuers.filter_map(parse).any(|issuer| self.lists.revoking(&parsed, &issuer).is_some())
+    }
+
     /// Checks trust, time, purpose and revocation. An issuer without a revocation list is not an error [TLS-19].
     pub(super) fn validate(
         &self,

@@ -228,7 +228,7 @@ impl Content {
 }
 
 /// The certificates, keys and revocation lists that were read from a `CertificateSource`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Certificates {
     /// Certificates with their private keys. Each chain starts with this process's certificate.
     pub(super) own: Vec<Arc<CertifiedKey>>,

@@ -9,8 +9,9 @@ use rustls::sign::CertifiedKey;
 
 use super::files::{CertificateSource, Certificates};
 use super::policy::{PeerRole, Policy, Rules};
-use super::x509::{display_name, expiry, is_valid_at, parse};
+use super::x509::{display_name, expiry, is_valid_at, named_members, parse};
 use super::{Thumbprint, TlsError};
+use crate::types::MemberId;
 
 /// This process switches to its next certificate this long before the current one expires. The margin is longer than the interval between
 /// certificate selections, so the switch happens in time.
@@ -37,42 +38,85 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
     found
 }
 
+/// Whether peers refuse a certificate, and whether it is outside its validity period: now, and after the
+/// [`MARGIN`]. Less is better. Refusal weighs more, because peers that validate no chains accept an expired
+/// certificate.
+type Rank = [(bool, bool); 2];
+
 /// The certificate that this process presents to its peers.
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) own: Arc<CertifiedKey>,
+    /// The policy with which it was checked.
+    pub(super) policy: Arc<Policy>,
+    pub(super) rank: Rank,
     /// Why the certificate is not valid now, or why peers with the same settings refuse it.
     pub(super) flaw: Option<String>,
+    /// The first candidate and its flaw, if that is why another one was chosen.
+    pub(super) skipped: Option<(Thumbprint, String)>,
 }
 
-/// Selects the first certificate that the peers would accept both now and [`MARGIN`] from now, assuming that they also use `policy`. If
-/// there is none, selects the least flawed candidate.
-pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
-    let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
-    // Rank first by whether the peers accept a certificate, and then by whether it is within its validity period. Peers that do not
-    // validate chains may accept an expired certificate, which is then a better choice than an unexpired one that they reject.
-    let rank = |own: &Arc<CertifiedKey>| {
-        [now, soon].map(|time| (refusal(own, policy, time).is_some(), !is_valid(own, time)))
-    };
-    let own = match candidates {
-        [only] => only,
-        _ => candidates.iter().min_by_key(|own| rank(own))?,
-    };
-    let flaw = if is_valid(own, now) {
-        refusal(own, policy, now).map(|reason| format!("peers with the same settings refuse it: {reason}"))
-    } else {
-        Some("it is not valid now".to_owned())
-    };
-    Some(Choice { own: Arc::clone(own), flaw })
+/// The self-check, which judges an own certificate as a peer with the same settings would.
+#[derive(Clone, Copy)]
+pub(super) struct SelfCheck<'a> {
+    pub(super) now: UnixTime,
+    /// The members that the certificate has to name.
+    pub(super) members: &'a [MemberId],
+}
+
+impl SelfCheck<'_> {
+    /// Selects the first of the candidates with the best [`Rank`].
+    pub(super) fn choose(
+        self,
+        mut candidates: Vec<Arc<CertifiedKey>>,
+        policy: &Arc<Policy>,
+    ) -> Option<Choice> {
+        let first = Arc::clone(candidates.first()?);
+        let soon = UnixTime::since_unix_epoch(Duration::from_secs(self.now.as_secs()) + MARGIN);
+        let is_named = |own: &Arc<CertifiedKey>| {
+            policy.rules.thumbprints.iter().flatten().any(|thumbprint| thumbprint.names(&own.cert[0]))
+                && !policy.is_revoked(&own.cert, self.now)
+        };
+        // A service gets the certificate that it names, as with the legacy library. Its peers may have other
+        // settings, so the self-check must not put a match by subject in its place.
+        if candidates.iter().any(|own| is_named(own) && is_valid(own, self.now) && is_valid(own, soon)) {
+            candidates.retain(is_named);
+        }
+        let rank = |own: &CertifiedKey| {
+            [self.now, soon].map(|time| (self.refusal(own, policy, time).is_some(), !is_valid(own, time)))
+        };
+        let (rank, own) =
+            candidates.into_iter().map(|own| (rank(&own), own)).min_by_key(|(rank, _)| *rank)?;
+        let skipped = if Arc::ptr_eq(&own, &first) { None } else { self.flaw(&first, policy) };
+        Some(Choice {
+            flaw: self.flaw(&own, policy),
+            skipped: skipped.map(|flaw| (Thumbprint::sha1(&first.cert[0]), flaw)),
+            own,
+            policy: Arc::clone(policy),
+            rank,
+        })
+    }
+
+    fn flaw(self, own: &CertifiedKey, policy: &Policy) -> Option<String> {
+        if !is_valid(own, self.now) {
+            return Some("it is not valid now".to_owned());
+        }
+        let reason = self.refusal(own, policy, self.now)?;
+        Some(format!("peers with the same settings refuse it: {reason}"))
+    }
+
+    fn refusal(self, own: &CertifiedKey, policy: &Policy, time: UnixTime) -> Option<String> {
+        let named = parse(&own.cert[0]).map(|parsed| named_members(&parsed)).unwrap_or_default();
+        if let Some(member) = self.members.iter().find(|member| !named.contains(member)) {
+            return Some(format!("it lacks the alternative name URI:rsl:member:{member}"));
+        }
+        let refusal = |role| policy.judge(&own.cert[0], &own.cert[1..], role, time).err();
+        refusal(PeerRole::Server).or_else(|| refusal(PeerRole::Client))
+    }
 }
 
 fn is_valid(own: &CertifiedKey, time: UnixTime) -> bool {
     parse(&own.cert[0]).is_some_and(|parsed| is_valid_at(&parsed, time))
-}
-
-fn refusal(own: &CertifiedKey, policy: &Policy, time: UnixTime) -> Option<String> {
-    let refusal = |role| policy.judge(&own.cert[0], &own.cert[1..], role, time).err();
-    refusal(PeerRole::Server).or_else(|| refusal(PeerRole::Client))
 }
 
 pub(super) fn no_certificate(

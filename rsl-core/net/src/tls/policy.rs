@@ -120,6 +120,19 @@ impl Policy {
         Ok(rule)
     }
 
+    /// Whether the rules check revocation, and a certificate of this process's own `chain` is revoked.
+    #[cfg_attr(not(windows), expect(unused_variables, reason = "Windows builds a chain for a time"))]
+    pub(super) fn is_revoked(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> bool {
+        if !self.rules.validate_chain || !self.rules.check_revocation {
+            return false;
+        }
+        match &self.validator {
+            Validator::Files(trust) => chain.iter().any(|link| trust.is_revoked(link)),
+            #[cfg(windows)]
+            Validator::Windows(trust) => trust.is_revoked(chain, now),
+        }
+    }
+
     #[cfg_attr(
         not(windows),
         expect(unused_variables, reason = "Windows finds an issuer for a role and a time")

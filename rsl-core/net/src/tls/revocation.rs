@@ -99,6 +99,25 @@ impl Lists {
         }
     }
 
+    /// The file of a list that revokes the certificate.
+    pub(super) fn revoking(
+        &self,
+        certificate: &X509Certificate<'_>,
+        issuer: &X509Certificate<'_>,
+    ) -> Option<&Path> {
+        let name = Name::new(certificate.issuer());
+        let serial = &certificate.serial;
+        let lists = || self.usable.iter().filter(|list| list.issuer == name);
+        let list = lists().find(|list| match list.reasons.get(serial) {
+            None | Some(&ReasonCode::RemoveFromCRL) => false,
+            Some(&ReasonCode::CertificateHold) => {
+                !lists().any(|later| later.releases(list, serial) && later.is_signed_by(issuer))
+            }
+            Some(_) => true,
+        })?;
+        Some(&list.path)
+    }
+
     /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `namesakes` are the local certificates with the
     /// same subject as `issuer`. They are needed because an authority that has rotated its key signs lists with each key.
     pub(super) fn check(
@@ -110,20 +129,12 @@ impl Lists {
         if let Some(unusable) = self.unusable.first() {
             return Err(format!("a revocation list cannot be used: {unusable}"));
         }
-        let (name, serial) = (Name::new(certificate.issuer()), &certificate.serial);
-        let lists = || self.usable.iter().filter(|list| list.issuer == name);
-        for list in lists() {
-            let is_revoked = match list.reasons.get(serial) {
-                None | Some(&ReasonCode::RemoveFromCRL) => false,
-                Some(&ReasonCode::CertificateHold) => {
-                    !lists().any(|later| later.releases(list, serial) && later.is_signed_by(issuer))
-                }
-                Some(_) => true,
-            };
-            let (path, subject) = (list.path.display(), certificate.subject().to_string());
-            if is_revoked {
-                return Err(format!("{subject:?} is revoked by {path}"));
-            }
+        if let Some(path) = self.revoking(certificate, issuer) {
+            return Err(format!("{:?} is revoked by {}", certificate.subject().to_string(), path.display()));
+        }
+        let name = Name::new(certificate.issuer());
+        for list in self.usable.iter().filter(|list| list.issuer == name) {
+            let path = list.path.display();
             if !list.is_signed_by(issuer)
                 && !namesakes.iter().filter_map(parse).any(|key| list.is_signed_by(&key))
             {

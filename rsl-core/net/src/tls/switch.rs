@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
@@ -15,8 +15,10 @@ use rustls::{ClientConfig, ServerConfig};
 
 use super::active::Active;
 use super::files::CertificateSource;
+use super::own::SelfCheck;
 use super::policy::{Policy, Rules, SubjectRule};
 use super::{Thumbprint, ThumbprintError};
+use crate::types::MemberId;
 
 /// How often the certificates are reloaded and this process's own certificate is selected again.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -87,6 +89,8 @@ pub(crate) enum Mode {
         policy: Option<Arc<Policy>>,
         /// When this process's certificate expires. `None` if the caller supplied the rustls configurations.
         expires: Option<SystemTime>,
+        /// See [`Tls::is_flawed`].
+        is_flawed: bool,
     },
 }
 
@@ -114,6 +118,8 @@ struct Settings {
     source: Option<CertificateSource>,
     /// The loaded certificates and the policy in use, or `None` without TLS.
     active: Option<Active>,
+    /// The members that use these settings.
+    members: Vec<Weak<MemberId>>,
     /// The thread that refreshes `active`. It ends when the sender is dropped.
     watcher: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
@@ -142,7 +148,7 @@ impl Tls {
     /// client uses the server's address as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
-        Tls::with(Mode::Tls { client, server, policy: None, expires: None })
+        Tls::with(Mode::Tls { client, server, policy: None, expires: None, is_flawed: false })
     }
 
     fn with(mode: Mode) -> Tls {
@@ -173,6 +179,36 @@ impl Tls {
             Mode::Tls { expires, .. } => *expires,
             Mode::Plain | Mode::Refused => None,
         }
+    }
+
+    /// Whether the source lacks a valid certificate that peers with the same settings accept. Earlier
+    /// certificates may still be in use, until a restart.
+    #[must_use]
+    pub fn is_flawed(&self) -> bool {
+        matches!(*self.mode(), Mode::Tls { is_flawed: true, .. })
+    }
+
+    /// Tells the self-check that `member` presents the certificate, for as long as the result lives.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn register(&self, member: MemberId) -> Arc<MemberId> {
+        let member = Arc::new(member);
+        let mut settings = self.0.settings.lock();
+        settings.members.retain(|other| other.strong_count() > 0);
+        settings.members.push(Arc::downgrade(&member));
+        drop(settings);
+        if self.checks_members() {
+            self.refresh(UnixTime::now());
+        }
+        member
+    }
+
+    /// The members whose ids the peers look for in this process's certificate.
+    fn members_to_name(&self, settings: &Settings) -> Vec<MemberId> {
+        if !self.checks_members() {
+            return Vec::new();
+        }
+        settings.members.iter().filter_map(Weak::upgrade).map(|member| *member).collect()
     }
 
     /// The rustls configurations that new connections use. The caller can use them for its own connections. `None` without TLS.
@@ -224,7 +260,8 @@ impl Tls {
         }
         let mut settings = self.0.settings.lock();
         if settings.active.is_some() {
-            let active = Active::new(&settings.rules, source.clone(), UnixTime::now())?;
+            let check = SelfCheck { now: UnixTime::now(), members: &self.members_to_name(&settings) };
+            let active = Active::new(&settings.rules, source.clone(), None, check)?;
             self.activate(&mut settings, active)?;
         }
         settings.source = Some(source);
@@ -350,7 +387,9 @@ impl Tls {
             settings.rules = rules.clone();
         }
         let source = settings.source.clone().map_or_else(CertificateSource::from_environment, Ok)?;
-        self.activate(settings, Active::new(&rules, source, UnixTime::now())?)?;
+        let check = SelfCheck { now: UnixTime::now(), members: &self.members_to_name(settings) };
+        let active = Active::new(&rules, source, settings.active.as_ref(), check)?;
+        self.activate(settings, active)?;
         settings.rules = rules;
         Ok(())
     }
@@ -365,8 +404,9 @@ impl Tls {
     /// Updates the certificates if their `CertificateSource` has changed, or if a certificate has become valid or has expired [TLS-37].
     pub(super) fn refresh(&self, now: UnixTime) {
         let mut settings = self.0.settings.lock();
+        let check = SelfCheck { now, members: &self.members_to_name(&settings) };
         let Some(active) = &mut settings.active else { return };
-        if active.refresh(now) {
+        if active.refresh(check) {
             match active.mode() {
                 Ok(mode) => self.0.mode.store(Arc::new(mode)),
                 Err(error) => tracing::error!(%error, "changed TLS certificates are not used"),

@@ -107,6 +107,10 @@ impl SystemTrust {
         self.chain(certificate, sent, role, now, false).ok()?.issuer()
     }
 
+    pub(super) fn is_revoked(&self, own: &[CertificateDer<'_>], now: UnixTime) -> bool {
+        self.chain(&own[0], &own[1..], PeerRole::Server, now, true).is_ok_and(|chain| chain.is_revoked())
+    }
+
     /// Checks the chain's trust, validity period, purpose and revocation. If a revocation list cannot be fetched, it only logs a warning
     /// [TLS-19].
     pub(super) fn validate(

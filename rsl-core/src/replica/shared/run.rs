@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
     pub(crate) tls: Tls,
+    /// While this lives, `tls` checks that a renewed certificate names this member.
+    _tls_registration: Arc<MemberId>,
     /// Names the replica in the log lines of its threads.
     pub(crate) span: tracing::Span,
     /// The port that the starting replica is trying to listen on.
@@ -203,6 +205,7 @@ impl Shared {
             runtime: setup.runtime.clone(),
             clock,
             tls: setup.tls.clone(),
+            _tls_registration: setup.tls.register(setup.node.id),
             span: tracing::error_span!(
                 target: "rsl_core::replica_span",
                 parent: None,
