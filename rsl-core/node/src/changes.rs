@@ -11,10 +11,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::engine::{Absence, Probe, Status};
+use crate::node::releases::{Obstacle, Usage};
 use crate::node::{adds_ip_address, is_same_place, stays_reachable};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
-use crate::wire::{Announcement, VotingStatus};
+use crate::wire::VotingStatus;
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
@@ -57,17 +58,18 @@ pub enum ChangeRefused {
     #[error("{}", absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
-    #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
-    EarlierRelease(MemberId, &'static str),
-    /// A member has never answered, so its release is unknown. The legacy library or an earlier release would count non-voting members as
-    /// voters.
     #[error(
-        "member {0} does not answer: start or remove it first, because it may not know non-voting members"
+        "member {0} runs the legacy library or an earlier release, which does not know {1}: swap it to this release first"
+    )]
+    EarlierRelease(MemberId, &'static str),
+    /// A member has never answered, so its release is unknown. It may lack a feature that the change needs.
+    #[error(
+        "member {0} does not answer: start or remove it first, because it may not know non-voting members or IPv6 addresses"
     )]
     UnknownRelease(MemberId),
     /// A new member has an IPv6 address while the primary uses only IPv4, or the reverse.
     #[error(
-        "member {0} is at {1}, but the primary listens in the other address family; for IPv4 and IPv6, set listen to ::"
+        "member {0} is at {1}, but the primary listens in the other address family; a set with a legacy member needs IPv4 addresses, and any other can mix both if you set listen to ::"
     )]
     OtherFamily(MemberId, IpAddr),
 }
@@ -86,6 +88,10 @@ pub struct Change {
     present: Arc<MemberSet>,
     /// The proposed members.
     pub members: MemberSet,
+    /// For a wish, the members after its last step.
+    goal: Option<MemberSet>,
+    /// Those of the [host names](Self::to_look_up) for which the caller has found only IPv6 addresses.
+    pub ipv6_names: Vec<Vec<u8>>,
     check: Check,
 }
 
@@ -105,7 +111,7 @@ impl Change {
         if !version.has_configuration() {
             return Err(Refused::InvalidParameter.into());
         }
-        Ok(Change { number, present, members, check })
+        Ok(Change { number, present, members, goal: None, ipv6_names: Vec::new(), check })
     }
 
     /// Creates a `Change` that is used only to query `nodes`. These are the members that an operator wants to add, or to move to a new
@@ -113,11 +119,40 @@ impl Change {
     pub(crate) fn for_wish(
         number: u32,
         present: Arc<MemberSet>,
+        goal: MemberSet,
         nodes: Vec<Node>,
         is_forced: bool,
     ) -> Change {
         let check = if is_forced { Check::Nothing } else { Check::Moved };
-        Change { number, present, members: MemberSet { nodes, ..MemberSet::default() }, check }
+        let members = MemberSet { nodes, ..MemberSet::default() };
+        Change { number, present, members, goal: Some(goal), ipv6_names: Vec::new(), check }
+    }
+
+    fn wanted(&self) -> &MemberSet {
+        self.goal.as_ref().unwrap_or(&self.members)
+    }
+
+    /// The present and wanted members whose entries have no IPv4 address.
+    pub fn to_look_up(&self) -> impl Iterator<Item = &Node> {
+        let new = self.wanted().nodes.iter().filter(|node| !self.present.nodes.contains(node));
+        new.chain(&self.present.nodes).filter(|node| node.ip.is_unspecified())
+    }
+
+    fn adds_ipv6(&self) -> bool {
+        let usage = Usage { ipv6_names: &self.ipv6_names, ..Usage::default() };
+        let before = usage.at_ipv6(&self.present);
+        usage.at_ipv6(self.wanted()).iter().any(|member| !before.contains(member))
+    }
+
+    /// The members to ask for their status before a wish. An IPv6 address concerns the present members too,
+    /// and a secondary may not know which library they run.
+    #[must_use]
+    pub fn to_ask_for_wish(&self, state: &NodeState) -> Vec<&Node> {
+        let mut asked: Vec<&Node> = self.members.nodes.iter().collect();
+        if self.adds_ipv6() && !state.progress.is_pipelining() {
+            asked.extend(self.present.nodes.iter().filter(|node| !self.members.contains(node.id)));
+        }
+        asked
     }
 
     /// The members that the change adds.
@@ -170,7 +205,7 @@ impl Change {
 
     /// Returns the members that the primary must ask for their status before the change. `own` is the primary's id.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
-        let asks_all = self.check > Check::Nothing || has_non_voting(&self.members);
+        let asks_all = self.check > Check::Nothing || has_non_voting(&self.members) || self.adds_ipv6();
         if !asks_all && self.added().next().is_none() {
             return Vec::new();
         }
@@ -195,8 +230,8 @@ impl Change {
         probes: Vec<Probe>,
         introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
     ) -> Result<(), ChangeRefused> {
-        let Change { number, present, members, check } = self;
-        self.check_releases(state, &probes)?;
+        let Change { number, present, members, check, .. } = self;
+        let announced = announced(&probes);
         let silent: Vec<MemberId> =
             probes.iter().filter(|(_, answer)| answer.is_none()).map(|(member, _)| *member).collect();
         let absent = introduce(Arc::new(members.clone()), probes);
@@ -204,6 +239,7 @@ impl Change {
             // Another change has replaced the configuration on which the caller has based its list.
             return Err(Refused::NotPrimary.into());
         }
+        self.check_releases(state, &announced)?;
         let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
@@ -222,8 +258,8 @@ impl Change {
         {
             match state.features.lock().get(&member) {
                 None => return Err(ChangeRefused::UnknownRelease(member)),
-                Some(features) if features & Announcement::OPERATIONS == 0 => {
-                    return Err(ChangeRefused::EarlierRelease(member, "non-voting members"));
+                Some(features) if Obstacle::NonVotingMembers.hinders(*features) => {
+                    return Err(ChangeRefused::EarlierRelease(member, Obstacle::NonVotingMembers.name()));
                 }
                 Some(_) => {}
             }
@@ -235,21 +271,18 @@ impl Change {
     /// Returns the feature bits of those members.
     ///
     /// # Errors
-    /// When such a member does not answer with the expected id, or runs a release that cannot read the set's logs.
+    /// When such a member does not answer with the expected id, or any member would lack a feature.
     pub fn review_newcomers(
         &self,
         state: &NodeState,
-        probes: Vec<Probe>,
+        mut probes: Vec<Probe>,
         introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
     ) -> Result<Vec<(MemberId, u64)>, ChangeRefused> {
-        let announced =
-            |(member, probe): &Probe| Some((*member, (*probe)?.1.map_or(0, |word| word.features)));
-        let features: Vec<(MemberId, u64)> = probes.iter().filter_map(announced).collect();
-        let lacks_links = features.iter().find(|(_, features)| features & Announcement::LINKS == 0);
-        if let Some((member, _)) = lacks_links.filter(|_| state.progress.is_pipelining()) {
-            return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
-        }
+        let mut features = announced(&probes);
+        probes.retain(|(member, _)| self.members.contains(*member));
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
+        self.check_releases(state, &features)?;
+        features.retain(|(member, _)| self.members.contains(*member));
         // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change that is made in steps waits until
         // that member is ready.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
@@ -273,20 +306,41 @@ impl Change {
         (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
     }
 
-    /// Refuses the change if the set needs pipelining or non-voting members, and a member's release lacks that feature.
-    fn check_releases(&self, state: &NodeState, probes: &[Probe]) -> Result<(), ChangeRefused> {
-        let needed = [
-            (state.progress.is_pipelining(), Announcement::LINKS, "several votes in flight"),
-            (has_non_voting(&self.members), Announcement::OPERATIONS, "non-voting members"),
-        ];
-        for (member, probe) in probes {
-            let Some((_, announcement)) = probe else { continue };
-            let features = announcement.map_or(0, |announcement| announcement.features);
-            if let Some((.., what)) =
-                needed.iter().find(|(is_used, feature, _)| *is_used && features & feature == 0)
-            {
-                return Err(ChangeRefused::EarlierRelease(*member, what));
-            }
+    /// Refuses the change if it would strand a member. `announced` has the features of those that answered.
+    fn check_releases(&self, state: &NodeState, announced: &[(MemberId, u64)]) -> Result<(), ChangeRefused> {
+        let usage = Usage {
+            is_pipelining: state.progress.is_pipelining(),
+            stores_state: state.stored.is_on(),
+            ipv6_names: &self.ipv6_names,
+        };
+        let remembered = state.features.lock().clone();
+        let answer = |member| announced.iter().find(|(id, _)| *id == member).map(|(_, features)| *features);
+        let known = |member| answer(member).or_else(|| remembered.get(&member).copied());
+        let lacks = |member, obstacle: Obstacle| {
+            let features = match obstacle {
+                // The steps of a wish have non-voting members of their own, so the primary judges each step.
+                Obstacle::NonVotingMembers if self.goal.is_some() => None,
+                // A forced change may pass over a silent member, so `review` judges those.
+                Obstacle::NonVotingMembers if self.wanted().contains(member) => answer(member),
+                _ => known(member),
+            };
+            features.is_some_and(|features| obstacle.hinders(features))
+        };
+        let mut meanwhile = self.wanted().clone();
+        if let Some(goal) = &self.goal {
+            // A wish removes members only in its last step.
+            meanwhile.nodes.extend(self.present.nodes.iter().filter(|node| !goal.contains(node.id)).cloned());
+        }
+        if let Some(conflict) = usage.refusal([&self.present, &meanwhile, self.wanted()], lacks) {
+            return Err(ChangeRefused::EarlierRelease(conflict.member, conflict.obstacle.name()));
+        }
+        let is_unheard = |node: &&Node| self.present.contains(node.id) && known(node.id).is_none();
+        if self.check > Check::Nothing
+            && self.adds_ipv6()
+            && usage.obstacles(&self.present).is_empty()
+            && let Some(node) = meanwhile.nodes.iter().find(is_unheard)
+        {
+            return Err(ChangeRefused::UnknownRelease(node.id));
         }
         Ok(())
     }
@@ -325,6 +379,12 @@ impl Change {
         }
         Ok(())
     }
+}
+
+/// The features of the members that have answered. A legacy member has none.
+fn announced(probes: &[Probe]) -> Vec<(MemberId, u64)> {
+    let features = |(member, probe): &Probe| Some((*member, (*probe)?.1.map_or(0, |word| word.features)));
+    probes.iter().filter_map(features).collect()
 }
 
 fn has_non_voting(members: &MemberSet) -> bool {

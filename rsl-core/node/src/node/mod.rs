@@ -48,6 +48,7 @@ use self::dispatcher::Dispatcher;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
+pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::MetadataWrite;
 pub use self::service::{Order, ServiceStatus};

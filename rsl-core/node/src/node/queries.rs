@@ -139,7 +139,8 @@ impl ReplicaNode {
     /// configuration, each with the reason.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
-        *self.cx.state.features.lock() = members.nodes.iter().filter_map(features).collect();
+        *self.cx.state.features.lock() =
+            members.nodes.iter().chain(&self.cx.members.nodes).filter_map(features).collect();
         add_newcomers(&self.cx.state, probes, &mut self.cx.events);
         let mut absent = self.cx.core.absent_from(members, probes);
         for (member, why) in
@@ -231,7 +232,9 @@ pub(super) fn questions_for(
             node.id
         )));
     }
-    Ok(Change::for_wish(configuration, members.into(), nodes, is_forced))
+    // A cancellation adds nothing, and an edit that does not fit is refused later.
+    let goal = super::edited(wanted.as_ref().unwrap_or(&members), edit).unwrap_or_else(|_| members.clone());
+    Ok(Change::for_wish(configuration, members.into(), goal, nodes, is_forced))
 }
 
 /// The learn ports of the peers with a known address. The primary comes last, because it is the busiest.

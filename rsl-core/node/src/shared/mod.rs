@@ -65,7 +65,7 @@ pub struct NodeState {
     pub set_identity: Mutex<Option<SetId>>,
     /// The client address that each member has announced.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
-    /// For each member in the last proposed membership change, the feature flags that it most recently announced.
+    /// The features that each present or proposed member had announced at the last proposed change.
     pub(crate) features: Mutex<std::collections::BTreeMap<crate::types::MemberId, u64>>,
     pub(crate) history: Arc<Mutex<History>>,
     /// True if the replica has stopped because it has diverged from a majority of the members.

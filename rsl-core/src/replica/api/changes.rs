@@ -51,8 +51,8 @@ impl Replica {
     /// for a refusal.
     ///
     /// # Errors
-    /// When `members` is invalid, the protocol version is below 3 [HARD-568], a member lacks a feature that the set uses (pipelining or
-    /// non-voting members), the check fails, or this replica is not primary. With non-voting members, `NotPrimary` can also mean that an
+    /// When `members` is invalid, the protocol version is below 3 [HARD-568], a member would lack a feature
+    /// that the set uses, the check fails, or this replica is not primary. With non-voting members, `NotPrimary` can also mean that an
     /// earlier change has not been executed yet.
     pub fn propose_members(
         &self,
@@ -96,6 +96,7 @@ impl Replica {
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
             };
+            change.ipv6_names = Replica::ipv6_names(&change, &shared);
             let probes = self.probe(&change, &shared);
             change.review(&shared, probes.clone(), introduce)?;
             Replica::check_old_addresses(&change, &shared, &probes)?;
@@ -113,6 +114,33 @@ impl Replica {
         let own = shared.config.local_ip(&shared.node);
         let is_apart = |node: &Node| Some((node.id, literal_address(node).filter(|ip| !reaches(own, *ip))?));
         change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
+    }
+
+    /// The host names of a change that have only IPv6 addresses, as far as their look-ups end in time.
+    pub(super) fn ipv6_names(change: &Change, shared: &Shared) -> Vec<Vec<u8>> {
+        // A replica on IPv4 gets no answer from such a member, and pipelining excludes legacy members anyway.
+        if shared.config.local_ip(&shared.node).is_ipv4() || shared.progress.is_pipelining() {
+            return Vec::new();
+        }
+        let until = Instant::now() + PROBE_TIMEOUT;
+        let (sender, receiver) = mpsc::channel();
+        for node in change.to_look_up() {
+            let node = node.clone();
+            let sender = sender.clone();
+            let body = move || {
+                // IPv4 addresses come first.
+                if addresses(&node).first().is_some_and(|ip| real_ip(*ip).is_ipv6()) {
+                    let _ = sender.send(node.host().to_vec());
+                }
+            };
+            let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
+            if let Err(error) = shared.runtime.0.threads.start(thread, body) {
+                tracing::warn!(%error, "cannot create a thread to look up a member");
+            }
+        }
+        drop(sender);
+        std::iter::from_fn(|| receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok())
+            .collect()
     }
 
     /// Queries the old address of each moved member, to detect a replica that still runs there. `probes` holds the replies from the new

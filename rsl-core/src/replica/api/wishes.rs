@@ -26,13 +26,14 @@ impl Replica {
             _ => {}
         }
         let questions = self.ask(|done| LoopMessage::Questions(wish.edit.clone(), wish.is_forced, done));
-        let change = questions.ok_or(Refused::ShuttingDown)??;
+        let mut change = questions.ok_or(Refused::ShuttingDown)??;
         if let Edit::Set(nodes) = &wish.edit {
             forms::warn_about(nodes);
         }
         (!wish.is_forced).then(|| Replica::check_families(&change, &shared)).transpose()?;
         let question = Engine::question_for_newcomers(shared.progress.version());
-        let asked = change.members.nodes.iter().map(|node| (node, question.clone()));
+        change.ipv6_names = Replica::ipv6_names(&change, &shared);
+        let asked = change.to_ask_for_wish(&shared).into_iter().map(|node| (node, question.clone()));
         let probes = Replica::ask_all(&change, &shared, asked.collect());
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()

@@ -2,7 +2,7 @@
 
 mod links;
 mod pipelining;
-mod releases;
+pub(crate) mod releases;
 mod sources;
 
 pub(super) use self::links::{Links, probe};

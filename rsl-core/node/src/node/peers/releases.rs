@@ -1,7 +1,8 @@
-//! Warns the operator about stranded members. A member is stranded if its library lacks a feature that the set uses.
+//! The one list of features that the legacy library or an earlier release lacks.
 //!
-//! A running set checks all members before it enables such a feature. A new set cannot do so, because a majority of the founders starts
-//! without waiting for the others. A stranded legacy member logs nothing useful itself.
+//! A member is stranded if its library lacks a feature that the set uses. A change of the members that would
+//! strand one is refused. A new set can only warn, because a majority of the founders starts without waiting
+//! for the others. A stranded legacy member logs nothing useful itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use crate::engine::Role;
 use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::IdentityState;
-use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
+use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::Announcement;
 
 /// The founding of a set counts as in progress for this long after the first election, because protocol version 7 starts only a few entries
@@ -18,7 +19,7 @@ const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 /// A feature that a set can use from its founding, and that the legacy library lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
+pub(crate) enum Obstacle {
     Pipelining,
     NonVotingMembers,
     Ipv6,
@@ -26,19 +27,18 @@ enum Obstacle {
 }
 
 impl Obstacle {
-    fn all_in(members: &MemberSet, is_pipelining: bool, stores_state: bool) -> Vec<Obstacle> {
-        let is_ipv6 = |node: &Node| node.ip.is_unspecified() && node.host().contains(&b':');
-        let used = [
-            (Obstacle::Pipelining, is_pipelining),
-            (Obstacle::NonVotingMembers, !members.nodes.iter().all(Node::is_voting)),
-            (Obstacle::Ipv6, members.nodes.iter().any(is_ipv6)),
-            (Obstacle::StateOnDisk, stores_state),
-        ];
-        used.into_iter().filter_map(|(obstacle, is_used)| is_used.then_some(obstacle)).collect()
+    /// The feature, as a refusal names it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Obstacle::Pipelining => "several votes in flight",
+            Obstacle::NonVotingMembers => "non-voting members",
+            Obstacle::Ipv6 => "IPv6 addresses",
+            Obstacle::StateOnDisk => "a state on disk",
+        }
     }
 
     /// Whether a member that announces `features` is unable to follow a set that uses this feature.
-    const fn hinders(self, features: u64) -> bool {
+    pub(crate) const fn hinders(self, features: u64) -> bool {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
@@ -59,6 +59,84 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::Ipv6 => "cannot reach members at IPv6 addresses",
             Obstacle::StateOnDisk => "cannot copy a state on disk",
+        })
+    }
+}
+
+/// What a set uses, apart from what its list of members shows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage<'a> {
+    pub(crate) is_pipelining: bool,
+    pub(crate) stores_state: bool,
+    /// The host names that are known to have only IPv6 addresses.
+    pub(crate) ipv6_names: &'a [Vec<u8>],
+}
+
+/// A member, and one use of a feature that it lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub(crate) member: MemberId,
+    pub(crate) obstacle: Obstacle,
+    /// The member whose entry uses the feature.
+    cause: Option<MemberId>,
+    /// Whether the set counts on a vote that the obstacle prevents. It makes a promotion a new conflict.
+    costs_vote: bool,
+}
+
+impl Usage<'_> {
+    /// The members that can be reached only over IPv6.
+    pub(crate) fn at_ipv6(self, members: &MemberSet) -> Vec<MemberId> {
+        let is_ipv6 = |host: &[u8]| host.contains(&b':') || self.ipv6_names.iter().any(|name| name == host);
+        let nodes = members.nodes.iter().filter(|node| node.ip.is_unspecified() && is_ipv6(node.host()));
+        nodes.map(|node| node.id).collect()
+    }
+
+    /// Each use of a feature, with the member whose entry uses it.
+    pub(crate) fn obstacles(self, members: &MemberSet) -> Vec<(Obstacle, Option<MemberId>)> {
+        let mut all = Vec::new();
+        if self.is_pipelining {
+            all.push((Obstacle::Pipelining, None));
+        }
+        let non_voting = members.nodes.iter().filter(|node| !node.is_voting());
+        all.extend(non_voting.map(|node| (Obstacle::NonVotingMembers, Some(node.id))));
+        all.extend(self.at_ipv6(members).into_iter().map(|member| (Obstacle::Ipv6, Some(member))));
+        if self.stores_state {
+            all.push((Obstacle::StateOnDisk, None));
+        }
+        all
+    }
+
+    /// The conflict for which a change from `present` to `wanted` is refused. On the way the set has the
+    /// members `meanwhile`. `lacks` tells whether a member is known to lack a feature [V7-56].
+    pub(crate) fn refusal(
+        self,
+        [present, meanwhile, wanted]: [&MemberSet; 3],
+        lacks: impl Fn(MemberId, Obstacle) -> bool,
+    ) -> Option<Conflict> {
+        let conflicts = |members: &MemberSet| {
+            let mut all = Vec::new();
+            for (obstacle, cause) in self.obstacles(members) {
+                for node in members.nodes.iter().filter(|node| lacks(node.id, obstacle)) {
+                    let costs_vote = node.is_voting() && obstacle != Obstacle::NonVotingMembers;
+                    all.push(Conflict { member: node.id, obstacle, cause, costs_vote });
+                }
+            }
+            all
+        };
+        let before = conflicts(present);
+        let after = conflicts(wanted);
+        let is_remedy = before.iter().any(|conflict| !after.contains(conflict));
+        conflicts(meanwhile).into_iter().find(|conflict| {
+            let is_new = !before.contains(conflict);
+            match conflict.obstacle {
+                // A second majority is never acceptable, and any other number of voters could allow one.
+                Obstacle::NonVotingMembers => is_new || !is_remedy,
+                // These only keep a member from working, which may happen on the way to their removal.
+                Obstacle::Pipelining | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
+                    let is_removed = conflict.cause.is_some_and(|cause| !wanted.contains(cause));
+                    is_new && (after.contains(conflict) || !(is_remedy || is_removed))
+                }
+            }
         })
     }
 }
@@ -118,9 +196,15 @@ impl Founding {
     /// caller must put the member's name in front.
     fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
-        let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());
-        let texts: Vec<String> =
-            all.iter().filter(|obstacle| obstacle.hinders(features)).map(ToString::to_string).collect();
+        let usage = Usage {
+            is_pipelining: cx.core.is_pipelining(),
+            stores_state: cx.state.stored.is_on(),
+            ipv6_names: &[],
+        };
+        let hindering =
+            usage.obstacles(&members).into_iter().filter(|(obstacle, _)| obstacle.hinders(features));
+        let mut texts: Vec<String> = hindering.map(|(obstacle, _)| obstacle.to_string()).collect();
+        texts.dedup();
         (!texts.is_empty()).then(|| texts.join("; it "))
     }
 }
@@ -128,22 +212,81 @@ impl Founding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Node;
+
+    /// "a" is a member of this release, and "A" a legacy one. "a-" has no vote, "a6" has an IPv6 address, and
+    /// "a?" has the host name "six".
+    fn set(text: &str) -> MemberSet {
+        let node = |word: &str| {
+            let host = match word.as_bytes().get(1) {
+                Some(b'6') => "fd00::1",
+                Some(b'?') => "six",
+                _ => "four",
+            };
+            let id = word[..1].parse().unwrap();
+            Node { id, ip: [0; 4].into(), rsl_port: 1, learn_port: 2, app_port: 0, host_name: host.into() }
+                .voting(!word.ends_with('-'))
+        };
+        MemberSet { nodes: text.split(' ').map(node).collect(), ..MemberSet::default() }
+    }
+
+    /// Judges "present > wanted", or "present > meanwhile > wanted".
+    fn refusal(usage: Usage<'_>, change: &str) -> Option<Obstacle> {
+        let sets: Vec<MemberSet> = change.split(" > ").map(set).collect();
+        let lacks = |member: MemberId, _| member.as_bytes()[0].is_ascii_uppercase();
+        Some(usage.refusal([&sets[0], &sets[1], sets.last().unwrap()], lacks)?.obstacle)
+    }
 
     #[test]
-    fn each_obstacle_is_found_and_hinders_only_who_lacks_it() {
-        let set = |host: &'static str| {
-            let (id, ip) = (MemberId::from_number(1), [0, 0, 0, 0].into());
-            let node = Node { id, ip, rsl_port: 1, learn_port: 2, app_port: 0, host_name: host.into() };
-            MemberSet { nodes: vec![node], ..MemberSet::default() }
-        };
-        assert_eq!(Obstacle::all_in(&set("a.example"), false, false), []);
-        assert_eq!(Obstacle::all_in(&set("fd00::1"), false, false), [Obstacle::Ipv6]);
-        let all = Obstacle::all_in(&set("a#non-voting"), true, true);
-        assert_eq!(all, [Obstacle::Pipelining, Obstacle::NonVotingMembers, Obstacle::StateOnDisk]);
-        let hindering = |features| all.iter().filter(|obstacle| obstacle.hinders(features)).count();
+    fn an_obstacle_hinders_only_who_lacks_it() {
+        let all = Usage { is_pipelining: true, stores_state: true, ipv6_names: &[] }.obstacles(&set("a6 b-"));
+        let hindering = |features| all.iter().filter(|(obstacle, _)| obstacle.hinders(features)).count();
         assert_eq!(
             [0, Announcement::LINKS, Announcement::LINKS | Announcement::OPERATIONS].map(hindering),
-            [3, 1, 0]
+            [4, 1, 0]
         );
+    }
+
+    /// [V7-56]
+    #[test]
+    fn a_change_that_strands_a_member_is_refused() {
+        let usage = Usage { ipv6_names: &[b"six".to_vec()], ..Usage::default() };
+        for change in [
+            "a B > a B c6",
+            "a B > a B c?",
+            "a B > a6 B",
+            "a6 b > a6 b C",
+            "a6 B > a6 B c6",
+            "a6 B- > a6 B",
+            "a B > a B c6 > a c6",
+        ] {
+            assert_eq!(refusal(usage, change), Some(Obstacle::Ipv6), "{change}");
+        }
+        for change in ["a B > a B c-", "a b- > a b- C", "a b- > a b- C > a C", "a b C d- > a C d-"] {
+            assert_eq!(refusal(usage, change), Some(Obstacle::NonVotingMembers), "{change}");
+        }
+        assert_eq!(refusal(Usage { is_pipelining: true, ..usage }, "a > a B"), Some(Obstacle::Pipelining));
+        assert_eq!(refusal(Usage { stores_state: true, ..usage }, "a > a B"), Some(Obstacle::StateOnDisk));
+        assert_eq!(refusal(usage, "a > a B"), None);
+    }
+
+    /// [V7-56]
+    #[test]
+    fn obstacles_can_be_removed_one_at_a_time() {
+        for change in [
+            "a6 b6 C > a b6 C",
+            "a6 b6 C > a6 C",
+            "a6 B C > a6 B",
+            "a6 B > a6 B c",
+            "a6 B > a6 B c6 > a6 c6",
+            "a b6 > a b6 C > a C",
+            "a B c- d- > a B c d-",
+            "a B c- d- > a B c-",
+            "a B C d- > a B d-",
+            "a B c- > a B c- d > a c- d",
+        ] {
+            assert_eq!(refusal(Usage::default(), change), None, "{change}");
+        }
+        assert_eq!(refusal(Usage { is_pipelining: true, ..Usage::default() }, "a b C D > a b C"), None);
     }
 }

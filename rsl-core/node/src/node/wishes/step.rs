@@ -1,6 +1,7 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
 
 use super::judge::{Lists, is_same_entry, stays_reachable, votes};
+use crate::node::releases;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 
@@ -88,7 +89,9 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
             *node = node.voting(votes(wanted, node.id));
         }
         let needs_joiners = !joiners.is_empty() && !next.has_majority(|member| works(&next, member));
-        if needs_joiners || next.nodes.iter().any(|node| !node.is_voting()) {
+        let lacks =
+            |member, obstacle| obstacle == releases::Obstacle::NonVotingMembers && (facts.is_early)(member);
+        if needs_joiners || releases::Usage::default().refusal([present, &next, wanted], lacks).is_some() {
             return Step::Wait(Obstacle::EarlierRelease(early));
         }
     }

@@ -143,6 +143,13 @@ fn a_primary_does_not_leave_before_the_next_voters_have_reported() {
 }
 
 #[test]
+fn non_voting_members_leave_a_legacy_member_one_at_a_time() {
+    for wanted in ["1 2 3 4n", "1 2 3 4 5n"] {
+        assert_eq!(step("1 2 3 4n 5n", wanted, ["", "", "2", ""]), change(wanted));
+    }
+}
+
+#[test]
 fn no_step_costs_the_working_majority() {
     assert_eq!(step("1 2 3", "1 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("3"))));
     assert_eq!(step("1 2 3", "1 2 3 4", ["", "", "2", ""]), change("1 2 3 4"));
