@@ -325,7 +325,8 @@ fn a_copy_of_a_peers_directory_learns_and_then_votes() {
 }
 
 fn check_upgrade(directory: &Path) -> Value {
-    let output = Command::new(RSL).args(["check-upgrade", "--json"]).arg(directory).output().unwrap();
+    let output =
+        Command::new(RSL).args(["check-upgrade", "--json", "--offline"]).arg(directory).output().unwrap();
     serde_json::from_slice(&output.stdout).unwrap()
 }
 

@@ -45,7 +45,7 @@ enum Command {
     ///
     /// Start the new replicas first, without a list of members. They follow without a vote until they have caught up. Then one change
     /// gives them their votes and removes the members that the list lacks. The set continues by itself if this command ends, or the
-    /// primary fails. Another list replaces this one.
+    /// primary fails, unless it has a legacy member. Another list replaces this one.
     Set {
         #[command(flatten)]
         common: Common,

@@ -58,7 +58,7 @@ fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let (begun, mut is_repeated, mut last_obstacle) = (Instant::now(), false, None::<Obstacle>);
     let first_configuration = set.configuration;
-    set.wait(set.timeout, |set| {
+    let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = entrance(set, edit) else {
             if *edit == Edit::Cancel && entrance(set, &Edit::Set(Vec::new())).is_some() {
@@ -94,7 +94,13 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 None => why,
             })),
         }
-    })
+    });
+    match submitted {
+        Err(why) if begun.elapsed() >= set.timeout => Err(format!(
+            "{why}; run this command again: the set may not have recorded the change, and beside a legacy member it never continues by itself"
+        )),
+        other => other,
+    }
 }
 
 pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {

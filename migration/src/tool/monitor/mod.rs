@@ -62,6 +62,9 @@ impl Args {
         if self.ready_for_swap {
             return judge(watcher, interval);
         }
+        if self.listen.is_none() && !std::io::stdout().is_terminal() {
+            return report_once(watcher, interval);
+        }
         let looking = std::thread::Builder::new().spawn(move || {
             // This thread runs until the process exits.
             loop {
@@ -72,11 +75,7 @@ impl Args {
         let shown = match self.listen {
             _ if looking.is_err() => looking.map(drop),
             Some(address) => web::serve(address, history),
-            None if std::io::stdout().is_terminal() => terminal::show(&history),
-            None => {
-                output::print(terminal::plain(&history.lock()));
-                return ExitCode::SUCCESS;
-            }
+            None => terminal::show(&history),
         };
         match shown {
             Ok(()) => ExitCode::SUCCESS,
@@ -86,6 +85,19 @@ impl Args {
             }
         }
     }
+}
+
+/// Prints one report. Only its progress between two looks shows that a legacy member works.
+fn report_once(mut watcher: Watcher, interval: Duration) -> ExitCode {
+    let begun = Instant::now();
+    let awaits_progress =
+        |history: &History| swap::obstacles(history).is_empty() && !swap::stalls(history).is_empty();
+    while begun.elapsed() < swap::ADVANCE && awaits_progress(&watcher.history.lock()) {
+        std::thread::sleep(interval);
+        watcher.look();
+    }
+    output::print(terminal::plain(&watcher.history.lock()));
+    ExitCode::SUCCESS
 }
 
 /// Decides whether the set is ready for a swap. It looks at least twice, and until every member has advanced.

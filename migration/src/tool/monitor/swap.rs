@@ -63,7 +63,11 @@ pub(super) fn stalls(history: &History) -> Vec<String> {
         let said = now.replicas[place].as_ref().ok().filter(|said| !said.is_described)?;
         let was_lower =
             |sample: &&Sample| sample.replicas[place].as_ref().is_ok_and(|then| then.decree < said.decree);
-        let text = "is not seen to accept log entries: it may be paused, or cut off from the primary";
+        let text = if recent.is_empty() {
+            "has been asked only once so far"
+        } else {
+            "is not seen to accept log entries: it may be paused, or cut off from the primary"
+        };
         (!recent.iter().any(was_lower)).then(|| format!("{} {text}", said.member))
     };
     history.voters().filter_map(stall).collect()

@@ -2,6 +2,7 @@
 
 #![cfg(unix)]
 
+mod beside_legacy;
 mod members;
 
 use std::fs::{self, Permissions};

@@ -1,6 +1,8 @@
 //! `rsl check-upgrade`: checks whether this library can take over a legacy replica's directory, and
 //! whether a rollback is possible. Read-only.
 
+mod missed_changes;
+
 use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,6 +21,7 @@ use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, ProtocolVersion}
 use rsl_core::wire::Vote;
 use serde_json::json;
 
+use self::missed_changes::{Missed, Others};
 use crate::common::output;
 use crate::tool::inspect::checkpoint::CheckpointView;
 use crate::tool::inspect::dir::WorkingDir;
@@ -37,7 +40,8 @@ const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 16;
 /// Check whether this library can take over a legacy replica's member directory, and whether a way back exists.
 ///
 /// Reads only; stop the process first. Exit code 0: it can, and there is no danger; 1: it cannot, or there is a
-/// danger, with one line for each reason; 2: the directory cannot be read.
+/// danger, with one line for each reason; 2: the directory cannot be read. If this library has run in the
+/// directory, the other members are asked whether this one has to catch up before it goes back.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The member directory.
@@ -51,6 +55,8 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    others: Others,
 }
 
 /// The results of the check.
@@ -65,6 +71,8 @@ struct Report {
     /// Why a legacy replica could not continue after this library has run. Empty if a rollback is
     /// possible.
     no_way_back: Vec<String>,
+    /// What the other members say, if the files leave the way back open.
+    missed: Missed,
     /// Problems to solve before the upgrade.
     dangers: Vec<String>,
     /// Informational findings that need no action.
@@ -185,6 +193,17 @@ impl Args {
             }
         }
         report.dangers.extend(message_limit(self.max_message_size_mb, seen.largest_vote));
+        if report.has_way_back()
+            && let IdentityAtStart::Kept(identity) = &restart.identity
+            && let Ok(start) = restart.start()
+        {
+            report.missed = self.others.compare(identity, &start.voting_configuration);
+            match &report.missed {
+                Missed::Nothing => {}
+                Missed::Change(why) => report.no_way_back.push(why.clone()),
+                Missed::Unknown(why) => report.notes.push(why.clone()),
+            }
+        }
         Ok(report)
     }
 }
@@ -390,6 +409,10 @@ impl Report {
         self.start.is_some() && self.dangers.is_empty()
     }
 
+    fn has_way_back(&self) -> bool {
+        self.start.is_some() && self.no_way_back.is_empty()
+    }
+
     fn json(&self) -> serde_json::Value {
         let start = self.start.as_ref().map(|start| {
             json!({
@@ -405,7 +428,7 @@ impl Report {
             "takeOver": self.start.is_some(),
             "start": start,
             "legacy": self.legacy,
-            "wayBack": self.start.is_some() && self.no_way_back.is_empty(),
+            "wayBack": self.has_way_back(),
             "noWayBack": self.no_way_back,
             "changes": self.changes,
             "dangers": self.dangers,
@@ -437,11 +460,17 @@ impl Report {
             None => writeln!(out, "take over    no")?,
         }
         writeln!(out, "legacy now   {}", self.legacy.replace('_', " "))?;
-        let open = self.start.is_some() && self.no_way_back.is_empty();
-        if open {
+        if let Missed::Change(_) = self.missed {
+            writeln!(out, "way back     not yet: this member first has to catch up")?;
+        } else if self.has_way_back() {
+            let condition = if self.missed == Missed::Nothing {
+                ""
+            } else {
+                ", and only if this member has caught up (see the note)"
+            };
             writeln!(
                 out,
-                "way back     open, as long as the old program supports the protocol version in force (now {})",
+                "way back     open, as long as the old program supports the protocol version in force (now {}){condition}",
                 self.version
             )?;
         } else {
