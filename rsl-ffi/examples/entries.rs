@@ -25,7 +25,7 @@ impl Application for Entries {
         self.values.len() as u64
     }
 
-    rsl_core::json_state!(Entries);
+    rsl_core::serde_state!(Entries);
 }
 
 /// The same state without a digest.

@@ -71,7 +71,7 @@ pub trait Application: Send + Sync + 'static {
         let _ = version;
     }
 
-    /// Returns an error message if a state helper such as `json_state!` can never load this type. The library calls this on the first
+    /// Returns an error message if a state helper such as `serde_state!` can never load this type. The library calls this on the first
     /// application object, before any command is applied.
     #[doc(hidden)]
     fn flaw_of_type(&self) -> Option<String> {

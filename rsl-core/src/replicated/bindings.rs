@@ -18,7 +18,7 @@ use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
 pub use super::named::Named;
-pub use crate::node::replicated::Objects;
+pub use crate::node::replicated::{Objects, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
 /// A function that creates an empty in-memory state.

@@ -34,6 +34,13 @@ pub trait Codec: Sized + Send + 'static {
     fn check_whole(&self, _bytes: &[u8]) -> io::Result<()> {
         Ok(())
     }
+
+    /// Adds the field at which `decode` has failed to its error.
+    #[doc(hidden)]
+    #[must_use]
+    fn locate_error(_bytes: &[u8], error: io::Error) -> io::Error {
+        error
+    }
 }
 
 impl Codec for () {
@@ -101,6 +108,10 @@ impl<T: Codec> Codec for Option<T> {
     fn check_whole(&self, bytes: &[u8]) -> io::Result<()> {
         self.as_ref().map_or(Ok(()), |value| value.check_whole(&bytes[1..]))
     }
+
+    fn locate_error(bytes: &[u8], error: io::Error) -> io::Error {
+        T::locate_error(bytes.get(1..).unwrap_or_default(), error)
+    }
 }
 
 /// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and `Deserialize`. The calling
@@ -130,61 +141,11 @@ macro_rules! json_codec {
                     ::serde_json::from_slice::<::serde_json::Value>(bytes).ok()
                 })
             }
+
+            fn locate_error(bytes: &[u8], error: ::std::io::Error) -> ::std::io::Error {
+                let mut from = ::serde_json::Deserializer::from_slice(bytes);
+                $crate::replicated::saved::locate::<Self>(&mut from, error)
+            }
         }
     )+};
-}
-
-/// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
-/// `impl Application`, with the name of the type. The calling crate needs `serde_json`.
-///
-/// The state is saved as JSON, or as CBOR if JSON would not restore it exactly. It may be nested 4,096 levels deep. The digest is the same
-/// in every process. It ignores the order of maps and sets, and fields that are zero, empty or `None`. So a later build can add such a
-/// field, with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved nor checked, and keeps what the factory has given it.
-/// `docs/TYPES.md` lists the types and their changes.
-#[macro_export]
-macro_rules! json_state {
-    ($type:ty) => {
-        fn save(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-            $crate::replicated::saved::save(self, into, &$crate::json_calls!())
-        }
-
-        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
-            $crate::replicated::saved::load(self, from, &$crate::json_calls!())
-        }
-
-        fn flaw_of_type(&self) -> ::std::option::Option<::std::string::String> {
-            $crate::replicated::saved::flaw(self, &$crate::json_calls!())
-        }
-
-        fn state_digest(&self) -> ::std::option::Option<&dyn $crate::replicated::StateDigest> {
-            #[allow(non_local_definitions, reason = "the macro stands inside another impl")]
-            impl $crate::replicated::StateDigest for $type {
-                fn digest(&self) -> $crate::replicated::StoreResult<u64> {
-                    $crate::replicated::saved::digest(self)
-                }
-
-                fn scheme(&self) -> u32 {
-                    $crate::replicated::saved::SCHEME
-                }
-            }
-            ::std::option::Option::Some(self)
-        }
-    };
-}
-
-/// Wraps the `serde_json` functions of the calling crate for use by `json_state!`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! json_calls {
-    () => {
-        $crate::replicated::saved::Json {
-            write: |into, state| ::serde_json::to_writer(into, state).map_err(::std::io::Error::from),
-            parse: |bytes| ::serde_json::from_slice(bytes).map_err(::std::io::Error::from),
-            read: |from, state| {
-                let mut from = ::serde_json::Deserializer::from_reader(from);
-                $crate::replicated::saved::read_into(&mut from, state)?;
-                from.end().map_err(::std::io::Error::from)
-            },
-        }
-    };
 }

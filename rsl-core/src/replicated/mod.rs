@@ -45,7 +45,7 @@
 //! | write at any member | [`Replicated::write_anywhere`] |
 //! | take the idempotency key of a web client | [`Replicated::write_with_key`] |
 //! | write many commands at once | [`Replicated::write_many`] |
-//! | get `save`, `load` and a digest from `serde` | [`json_state!`](crate::json_state) |
+//! | get `save`, `load` and a digest from `serde` | [`serde_state!`](crate::serde_state) |
 //! | keep the state in a database | [`DiskApplication`] |
 //! | save checkpoints without a pause | [`Application::snapshot`] |
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |

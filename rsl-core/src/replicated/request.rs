@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use bytes::{Bytes, BytesMut};
 
 use super::Codec;
-use crate::node::replicated::{Kind, Time};
+use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND};
 
 /// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
 const PIECE: usize = 64 << 10;
@@ -22,7 +22,7 @@ pub(super) fn wall_time() -> Time {
 
 /// Decodes a command, or panics. All replicas have to apply the same commands, so a replica must stop if it cannot read a command.
 pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
-    C::decode(command).unwrap_or_else(|error| unreadable(&error))
+    C::decode(command).unwrap_or_else(|error| unreadable(&C::locate_error(command, error)))
 }
 
 /// Like `decode`, but also panics if decoding has dropped a field of the command [V7-53].
@@ -33,7 +33,7 @@ pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
 }
 
 fn unreadable(error: &io::Error) -> ! {
-    panic!("a command that another version of the service has written cannot be read: {error}")
+    panic!("{UNREADABLE_COMMAND}: {error}")
 }
 
 /// A writer for a request, which refuses bytes beyond the limit before it allocates memory for them.

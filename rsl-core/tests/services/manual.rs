@@ -19,7 +19,7 @@ impl Application for Sum {
         self.0
     }
 
-    rsl_core::json_state!(Sum);
+    rsl_core::serde_state!(Sum);
 }
 
 // One member, and five.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rsl_core::format::Repair;
+use rsl_core::node::replicated::cure_of_unreadable;
 use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
 use rsl_core::storage::{Disk, ToolDisk, read_execution, read_repairs};
 use rsl_core::types::{CommandPosition, MemberId};
@@ -101,6 +102,9 @@ impl SkipArgs {
             Some((unfinished, why)) => line(format_args!("the last run has ended in {unfinished}: {why}")),
             None => "the last run has not ended in a command. One that ends the whole process is named after two more starts".to_owned(),
         }];
+        if let Some(cure) = unfinished.as_ref().and_then(|(_, why)| cure_of_unreadable(why)) {
+            lines.push(format!("do not skip it: {cure}"));
+        }
         let waits = match repairs.pending {
             Some(Repair::Skip { position, .. }) => Some(position.to_string()),
             _ => None,

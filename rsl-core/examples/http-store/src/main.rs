@@ -13,7 +13,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::env::var;
 use std::error::Error;
-use std::io::{self, Read, Write};
+use std::io;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
@@ -27,7 +27,7 @@ use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings}
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Store(BTreeMap<String, String>);
 
 #[derive(Serialize, Deserialize)]
@@ -50,14 +50,7 @@ impl Application for Store {
         }
     }
 
-    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        serde_json::to_writer(into, &self.0).map_err(io::Error::other)
-    }
-
-    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        self.0 = serde_json::from_reader(from).map_err(io::Error::other)?;
-        Ok(())
-    }
+    rsl_core::serde_state!(Store);
 }
 
 type Service = State<Replicated<Store>>;

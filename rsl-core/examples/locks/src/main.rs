@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io::{self, Read, Write};
+use std::io;
 use std::time::{Duration, SystemTime};
 
 use rsl_core::replicated::{Application, Member, Replicated, Settings, Timed};
@@ -69,14 +69,7 @@ impl Application for Locks {
         }
     }
 
-    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        serde_json::to_writer(into, self).map_err(io::Error::other)
-    }
-
-    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        *self = serde_json::from_reader(from).map_err(io::Error::other)?;
-        Ok(())
-    }
+    rsl_core::serde_state!(Locks);
 
     fn timed(&mut self) -> Option<&mut dyn Timed> {
         Some(self)

@@ -20,6 +20,7 @@ use super::rules::{OfNewerBuild, TooOld};
 use super::streams::Saver;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, CoreHost, Done, Objects, Recent, Snapshot, State, Traits};
+use super::{cure_of_unreadable, unknown_values};
 use crate::execution::Proof;
 use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
 
@@ -293,9 +294,9 @@ impl<A: Application> Core<A> {
             return Err(failure);
         };
         service.execution_record.fail(unfinished, &failure.why);
-        let why = format!(
-            "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md#a-poison-command)"
-        );
+        let cure = cure_of_unreadable(&failure.why)
+            .unwrap_or("if that ends every member, see docs/RECOVERY.md#a-poison-command");
+        let why = format!("{failure}, in {unfinished} ({cure})");
         Err(Ended { why, ..failure })
     }
 
@@ -391,8 +392,8 @@ impl<A: Application> Core<A> {
         host: &impl CoreHost,
     ) -> io::Result<()> {
         let decree = saved.as_ref().map_or(Decree::ZERO, |(_, decree)| *decree);
-        self.try_load(saved, run, host).inspect_err(|error| {
-            let service = host.service();
+        let service = host.service();
+        unknown_values::watch(&service, || self.try_load(saved, run, host)).inspect_err(|error| {
             *service.load_error.lock() = Some(error.to_string());
             if OfNewerBuild::is(error) {
                 let mut applied = service.applied.lock();

@@ -9,6 +9,7 @@
 //! | `request` | the envelope of a command in the log |
 //! | `rules` | the version of the set, the commands that it has skipped, and which builds may load a saved state |
 //! | `proof` | whether loading a checkpoint restores the state |
+//! | `unknown_values`, `unreadable` | what the operator hears of a saved value, or of a command, that this build does not know |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
 //! | `keys` | the idempotency keys with their answers |
@@ -37,6 +38,8 @@ mod rules;
 mod state;
 mod streams;
 mod submit;
+mod unknown_values;
+mod unreadable;
 
 pub use crate::shared::{Basis, DigestRecord, Traits};
 pub use alarm::Alarm;
@@ -56,5 +59,7 @@ pub use rules::saved_by;
 pub use rules::{Rules, load_head};
 pub use state::State;
 pub use submit::{Failure, NUMBERED_SLOTS, Next, Retries, Submission, Term, TooEarly};
+pub use unknown_values::note_unknown_value;
+pub use unreadable::{UNREADABLE_COMMAND, cure_of_unreadable};
 #[doc(hidden)] // The names in release 1.1.0.
 pub use {application::CoreHost as Host, submit::Submission as Admission};

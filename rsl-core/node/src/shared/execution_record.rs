@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::Progress;
 use crate::format::{EXECUTION_FILE, ExecutionNote, Unfinished};
+use crate::replicated::cure_of_unreadable;
 use crate::storage::{Disk, DiskFile, OpenMode, read_execution};
 use crate::types::Decree;
 
@@ -56,7 +57,8 @@ impl ExecutionRecord {
             tracing::warn!(
                 // No reason is recorded if the command crashed the whole process.
                 why = (!note.why.is_empty()).then_some(note.why.as_str()),
-                "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
+                "the last run has ended in {unfinished} ({})",
+                cure_of_unreadable(&note.why).unwrap_or("see docs/RECOVERY.md#a-poison-command")
             );
         }
         let failed = note.unfinished.filter(|_| !note.why.is_empty());

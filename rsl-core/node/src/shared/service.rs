@@ -144,6 +144,8 @@ pub struct ServiceState {
     pub(crate) execution_record: ExecutionRecord,
     /// Why the last load has failed.
     pub(crate) load_error: Mutex<Option<String>>,
+    /// A load has met a saved value for which this build has no field [V7-60].
+    pub(crate) has_unknown_values: AtomicBool,
     /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version of the service among the other members that this replica is connected to.

@@ -1,22 +1,27 @@
-//! Saves, loads and checks a state for [`json_state!`](crate::json_state) [V7-60].
+//! Saves, loads and checks a state for [`serde_state!`](crate::serde_state) and `json_state!` [V7-60].
 //!
 //! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other state is saved as CBOR. The
 //! macro passes in the `serde_json` functions; the module [`json`](super::json) explains why.
 
 mod digest;
+mod load;
+mod macros;
+mod names;
 mod read;
 #[cfg(test)]
 mod tests;
+mod watched;
 mod write;
 
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::{fmt, panic, thread};
 
-use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+use byteorder::{LE, WriteBytesExt as _};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserializer, Serialize};
 
 use self::digest::{Form, Survey};
+pub use self::load::{Kept, Loader, load, locate, replace};
 use super::StoreResult;
 
 /// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 used version 0.
@@ -40,8 +45,8 @@ pub struct Json<T> {
     pub write: fn(&mut BufWriter<&mut dyn Write>, &T) -> io::Result<()>,
     /// Parses JSON bytes into a new value.
     pub parse: fn(&[u8]) -> io::Result<T>,
-    /// Reads JSON into an existing value, using [`read_into`].
-    pub read: fn(BufReader<&mut dyn Read>, &mut T) -> io::Result<()>,
+    /// Passes a deserializer of JSON to [`Loader::read`].
+    pub read: fn(BufReader<&mut dyn Read>, &mut Loader<'_, T>) -> io::Result<()>,
 }
 
 #[derive(Debug)]
@@ -147,50 +152,6 @@ fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
     written.is_ok() && (json.parse)(&bytes).is_ok()
 }
 
-/// Replaces the saved fields of a state. Fields with `#[serde(skip)]` keep their values.
-///
-/// # Errors
-/// The errors of the state's `Deserialize`.
-pub fn read_into<'de, T: DeserializeOwned, D: Deserializer<'de>>(
-    from: D,
-    state: &mut T,
-) -> Result<(), D::Error> {
-    T::deserialize_in_place(from, state)
-}
-
-/// Reads what [`save`] has written.
-///
-/// # Errors
-/// When the bytes are not a saved state of this type.
-pub fn load<T: Serialize + DeserializeOwned + Send>(
-    state: &mut T,
-    from: &mut dyn Read,
-    json: &Json<T>,
-) -> io::Result<()> {
-    // Empty the lists of the initial state first. Otherwise `serde` would overwrite the existing items in place, and their `#[serde(skip)]`
-    // fields would keep stale values. An error is ignored, and leaves some lists unchanged.
-    let mut emptied = Vec::new();
-    let _ = write::write_without_items(state, &mut emptied)
-        .and_then(|()| read::read(&emptied[..], JSON_DEPTH, state));
-    let mut from = BufReader::new(from);
-    if from.fill_buf()?.first() != MAGIC.first() {
-        return (json.read)(from, state);
-    }
-    let mut magic = [0; MAGIC.len()];
-    from.read_exact(&mut magic)?;
-    let depth = from.read_u32::<LE>()?;
-    if magic != *MAGIC || depth > MAX_DEPTH {
-        return Err(io::Error::other(
-            "the state was not saved by `json_state!`, or by that of a later release",
-        ));
-    } else if depth <= JSON_DEPTH {
-        return read::read(&mut from, depth, state).map_err(io::Error::other);
-    }
-    let mut bytes = Vec::new();
-    from.read_to_end(&mut bytes)?;
-    with_stack(depth, || read::read(&bytes[..], depth, state))
-}
-
 /// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
     let (mut bytes, mut cure) = (vec![0; MAX_CHECKED], "repair its `Serialize`");
@@ -211,7 +172,7 @@ pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>)
     };
     let why = check().err()?;
     Some(format!(
-        "`json_state!` cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/TYPES.md#rust)",
+        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/TYPES.md#rust)",
         std::any::type_name::<T>()
     ))
 }

@@ -1,26 +1,38 @@
 //! Reads the CBOR that [`write`](super::write) has written.
 
+use std::any::type_name;
 use std::io::Read;
 
 use ciborium_ll::{Decoder, Header, simple, tag};
-use serde::de::value::{MapAccessDeserializer, StrDeserializer};
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
+use serde::Serialize;
+use serde::de::value::{MapAccessDeserializer, SeqDeserializer, StrDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, Visitor};
 
 use super::write::SOME;
-use super::{Error, read_into};
+use super::{Error, Loader};
 
 /// The name prefix of the private types that `serde_json` serializes as a struct but deserializes as a newtype.
-const OF_SERDE_JSON: &str = "$serde_json::private::";
+pub(super) const OF_SERDE_JSON: &str = "$serde_json::private::";
 
-/// Reads CBOR into `state`. `depth` is the nesting depth of the saved state.
-pub(super) fn read(from: impl Read, depth: u32, state: &mut impl DeserializeOwned) -> Result<(), Error> {
-    let mut reader = Reader { from, next: None, bytes: Vec::new(), levels_left: depth + 1 };
-    read_into(&mut reader, state)?;
+/// Reads a state. `depth` is its nesting depth.
+pub(super) fn read<T: Serialize + DeserializeOwned + Send>(
+    from: impl Read,
+    depth: u32,
+    loader: &mut Loader<'_, T>,
+) -> Result<(), Error> {
+    let mut reader = Reader::new(from, depth);
+    loader.read(&mut reader)?;
     if reader.from.read(&mut [0])? > 0 {
         Err(Error::custom("further bytes follow the state"))
     } else {
         Ok(())
     }
+}
+
+/// Overwrites a state with its `own` bytes, but empties each list that `serde` reads in place. Any other
+/// `Deserialize`, such as a conversion to an array, gets all that its `Serialize` has written.
+pub(super) fn empty_lists<T: DeserializeOwned>(own: &[u8], depth: u32, state: &mut T) -> Result<(), Error> {
+    T::deserialize_in_place(&mut Reader { empties_lists: true, ..Reader::new(own, depth) }, state)
 }
 
 struct Reader<R> {
@@ -30,6 +42,7 @@ struct Reader<R> {
     /// The bytes of the string that was read last.
     bytes: Vec<u8>,
     levels_left: u32,
+    empties_lists: bool,
 }
 
 fn damaged() -> Error {
@@ -37,6 +50,10 @@ fn damaged() -> Error {
 }
 
 impl<R: Read> Reader<R> {
+    const fn new(from: R, depth: u32) -> Reader<R> {
+        Reader { from, next: None, bytes: Vec::new(), levels_left: depth + 1, empties_lists: false }
+    }
+
     fn pull(&mut self) -> Result<Header, Error> {
         match self.next.take().map_or_else(|| Decoder::from(&mut self.from).pull(), Ok) {
             Ok(header) => Ok(header),
@@ -145,6 +162,15 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
         }
     }
 
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // A visitor that reads in place returns nothing.
+        if self.empties_lists && type_name::<V::Value>() == type_name::<()>() {
+            self.deserialize_any(IgnoredAny)?;
+            return visitor.visit_seq(SeqDeserializer::new(std::iter::empty::<()>()));
+        }
+        self.deserialize_any(visitor)
+    }
+
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if self.takes(Header::Simple(simple::NULL))? {
             visitor.visit_none()
@@ -184,7 +210,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple tuple_struct map
         struct identifier ignored_any
     }
 }

@@ -3,7 +3,7 @@
 //! Only the low-level encoder of `ciborium` is used. The crate's own serializer is unsuitable because, like JSON, it writes `Some(None)` as
 //! `None`.
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use ciborium_ll::{Encoder, Header, simple, tag};
 use serde::ser::{self, Serialize};
@@ -15,36 +15,56 @@ use super::Error;
 pub(super) const SOME: u64 = 22_098;
 
 pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
-    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0, has_items: true })
+    write_to(state, Encoder::from(into))
 }
 
-/// Writes a state as if all its lists were empty.
-pub(super) fn write_without_items(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
-    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0, has_items: false })
+pub(super) fn write_to(state: &impl Serialize, sink: impl Sink) -> Result<(), Error> {
+    state.serialize(&mut Writer { sink, somes: 0 })
 }
 
-struct Writer<W: Write> {
-    encoder: Encoder<W>,
+/// Takes the items of CBOR.
+pub(super) trait Sink {
+    fn header(&mut self, header: Header) -> io::Result<()>;
+    fn string(&mut self, text: &str) -> io::Result<()>;
+    /// Takes a number of more than 64 bits, after its tag.
+    fn wide(&mut self, bits: u128) -> io::Result<()>;
+}
+
+impl<W: Write> Sink for Encoder<W> {
+    fn header(&mut self, header: Header) -> io::Result<()> {
+        self.push(header)
+    }
+
+    fn string(&mut self, text: &str) -> io::Result<()> {
+        self.text(text, None)
+    }
+
+    fn wide(&mut self, bits: u128) -> io::Result<()> {
+        self.bytes(&bits.to_be_bytes(), None)
+    }
+}
+
+struct Writer<W: Sink> {
+    sink: W,
     /// The number of `Some` wrappers directly around the next value.
     somes: usize,
-    has_items: bool,
 }
 
 /// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum variant, otherwise one.
-struct Parts<'a, W: Write> {
+struct Parts<'a, W: Sink> {
     writer: &'a mut Writer<W>,
     ends: usize,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Sink> Writer<W> {
     fn put(&mut self, header: Header) -> Result<(), Error> {
         self.somes = 0;
-        Ok(self.encoder.push(header)?)
+        Ok(self.sink.header(header)?)
     }
 
     fn text(&mut self, text: &str) -> Result<(), Error> {
         self.somes = 0;
-        Ok(self.encoder.text(text, None)?)
+        Ok(self.sink.string(text)?)
     }
 
     fn integer(&mut self, is_negative: bool, bits: u128) -> Result<(), Error> {
@@ -52,7 +72,7 @@ impl<W: Write> Writer<W> {
             return self.put(if is_negative { Header::Negative(bits) } else { Header::Positive(bits) });
         }
         self.put(Header::Tag(if is_negative { tag::BIGNEG } else { tag::BIGPOS }))?;
-        Ok(self.encoder.bytes(&bits.to_be_bytes(), None)?)
+        Ok(self.sink.wide(bits)?)
     }
 
     fn begin(&mut self, variant: Option<&str>, header: Header) -> Result<Parts<'_, W>, Error> {
@@ -74,7 +94,7 @@ macro_rules! integers {
     )*};
 }
 
-impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
+impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Parts<'a, W>;
@@ -117,7 +137,7 @@ impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
     }
 
     fn serialize_none(self) -> Result<(), Error> {
-        (0..self.somes).try_for_each(|_| self.encoder.push(Header::Tag(SOME)))?;
+        (0..self.somes).try_for_each(|_| self.sink.header(Header::Tag(SOME)))?;
         self.put(Header::Simple(simple::NULL))
     }
 
@@ -160,15 +180,6 @@ impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
         self.begin(None, Header::Array(None))
     }
 
-    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
-        let (count, mut parts) = (if self.has_items { usize::MAX } else { 0 }, self.serialize_seq(None)?);
-        items
-            .into_iter()
-            .take(count)
-            .try_for_each(|item| ser::SerializeSeq::serialize_element(&mut parts, &item))?;
-        ser::SerializeSeq::end(parts)
-    }
-
     fn serialize_tuple(self, _: usize) -> Result<Parts<'a, W>, Error> {
         self.begin(None, Header::Array(None))
     }
@@ -208,7 +219,7 @@ impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
 
 macro_rules! parts {
     ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
-        impl<W: Write> ser::$trait for Parts<'_, W> {
+        impl<W: Sink> ser::$trait for Parts<'_, W> {
             type Ok = ();
             type Error = Error;
 

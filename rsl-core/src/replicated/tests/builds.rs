@@ -270,7 +270,7 @@ async fn a_struct_saves_itself() {
                 f64::from(u16::try_from(number % 5000).unwrap()) / 100.0;
         }
 
-        crate::json_state!(Shares);
+        crate::serde_state!(Shares);
     }
     let view =
         |shares: &Shares| BTreeMap::from_iter(shares.0.iter().map(|(key, share)| (*key, share.to_bits())));
@@ -307,7 +307,7 @@ impl Application for Words {
         "done".to_owned()
     }
 
-    crate::json_state!(Words);
+    crate::serde_state!(Words);
 }
 
 /// The directory is never changed. Its digest has another scheme, and its commands have one field less [V7-60] [V7-61].

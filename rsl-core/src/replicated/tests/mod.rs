@@ -6,6 +6,7 @@ mod changes;
 mod checkpoints;
 mod election_delay;
 mod guest;
+mod helpers;
 mod large;
 mod late;
 mod many;

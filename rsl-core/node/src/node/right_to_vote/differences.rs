@@ -44,8 +44,8 @@ pub(crate) enum Difference {
     /// This replica has diverged: a majority agrees on a different value.
     Own(Decrees),
     /// This replica's state does not match a digest in the log. The alert tells the operator to use `next_version` as the service's version
-    /// if the digest was changed on purpose.
-    Verdict { verdict: Verdict, next_version: u32 },
+    /// if the digest was changed on purpose. It is `None` if that advice would lose a saved value.
+    Verdict { verdict: Verdict, next_version: Option<u32> },
 }
 
 /// A difference, as it is reported to the operator.
@@ -107,7 +107,7 @@ impl fmt::Display for Finding {
     }
 }
 
-fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: u32) -> fmt::Result {
+fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Option<u32>) -> fmt::Result {
     let section = "see docs/RECOVERY.md#a-state-contradicts-the-log";
     write!(f, "this replica has another state after decree {} than ", verdict.record.decree)?;
     match verdict.record.basis {
@@ -124,6 +124,13 @@ fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: u32
         "it neither serves nor leads"
     } else {
         "it serves, but the upgrade must not continue"
+    };
+    let Some(next_version) = next_version else {
+        return write!(
+            f,
+            ": {effect}. Its build has no field for a saved value, which an earlier alert names. Start the \
+             earlier build (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
+        );
     };
     write!(
         f,

@@ -2,6 +2,8 @@
 //!
 //! A member with such a state still has a correct log, so it keeps voting. It only stops serving, leading and saving.
 
+use std::sync::atomic::Ordering;
+
 use std::mem;
 use std::time::Duration;
 
@@ -133,8 +135,9 @@ impl Service {
     pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
         let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
         let applied = cx.state.service.applied.lock();
-        let (verdict, next_version) =
-            (applied.agreement.verdict()?, own.max(applied.rules.version.saturating_add(1)));
+        let verdict = applied.agreement.verdict()?;
+        let knows_all_values = !cx.state.service.has_unknown_values.load(Ordering::Relaxed);
+        let next_version = knows_all_values.then_some(own.max(applied.rules.version.saturating_add(1)));
         Some(Finding::of(Subject::State, Difference::Verdict { verdict, next_version }))
     }
 }

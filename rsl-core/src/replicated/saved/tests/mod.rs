@@ -1,5 +1,7 @@
 //! Each row of the table for Rust in docs/TYPES.md [V7-60].
 
+mod loads;
+
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet, LinkedList, VecDeque};
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -18,13 +20,18 @@ fn digest(value: &(impl Serialize + Sync)) -> u64 {
     super::digest(value).unwrap()
 }
 
-fn saved<T: Serialize + DeserializeOwned + Sync>(value: &T) -> Vec<u8> {
+fn saved<T: Serialize + DeserializeOwned + Send + Sync>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::new();
     super::save(value, &mut bytes, &crate::json_calls!()).unwrap();
     bytes
 }
 
-fn loaded<T: Serialize + DeserializeOwned + Send>(mut fresh: T, bytes: &[u8]) -> std::io::Result<T> {
+fn loaded<T: Serialize + DeserializeOwned + Send + Sync>(mut fresh: T, bytes: &[u8]) -> std::io::Result<T> {
+    super::replace(&mut fresh, &mut &*bytes, &crate::json_calls!(), &[], &[]).map(|()| fresh)
+}
+
+/// Loads as `json_state!` does.
+fn overwritten<T: Serialize + DeserializeOwned + Send>(mut fresh: T, bytes: &[u8]) -> std::io::Result<T> {
     super::load(&mut fresh, &mut &*bytes, &crate::json_calls!()).map(|()| fresh)
 }
 
@@ -35,9 +42,11 @@ fn works<T: Serialize + DeserializeOwned + Send + Sync + PartialEq + Debug>(valu
     let bytes = saved(&alone);
     let copy: Vec<T> = loaded(Vec::new(), &bytes).unwrap();
     assert_eq!((digest(&copy), &copy), (digest(&alone), &alone));
+    assert_eq!(overwritten(Vec::<T>::new(), &bytes).unwrap(), alone);
     let beside = (f64::INFINITY, alone);
     let copy: (f64, Vec<T>) = loaded((0.0, Vec::new()), &saved(&beside)).unwrap();
     assert_eq!((digest(&copy), &copy), (digest(&beside), &beside));
+    assert_eq!(overwritten((0.0, Vec::<T>::new()), &saved(&beside)).unwrap(), beside);
     !bytes.starts_with(MAGIC)
 }
 
@@ -146,6 +155,7 @@ fn depth_has_a_limit_and_ends_no_process() {
         let bytes = saved(&chain(depth));
         assert_eq!(bytes.starts_with(b"{"), is_json);
         assert!(loaded(Chain::default(), &bytes).unwrap() == chain(depth));
+        assert!(overwritten(Chain::default(), &bytes).unwrap() == chain(depth));
     }
     let mut endless = chain(1_000_000);
     let refusal = super::save(&endless, &mut Vec::new(), &crate::json_calls!()).unwrap_err().to_string();
@@ -266,7 +276,10 @@ fn usual_changes_of_a_type_keep_its_checkpoints_and_its_digest() {
         rows: [("b".to_owned(), 0)].into(),
         dropped: None,
     };
-    assert_eq!(digest(&loaded(After::default(), &saved(&before)).unwrap()), digest(&before));
+    let mut after = After::default();
+    super::replace(&mut after, &mut &saved(&before)[..], &crate::json_calls!(), &[], &["dropped"]).unwrap();
+    assert_eq!(digest(&after), digest(&before));
+    assert_ne!(digest(&"0"), digest(&0), "a `Decimal` of zero is saved as this text");
 
     #[derive(Serialize, Deserialize)]
     #[serde(default)]
@@ -280,13 +293,13 @@ fn usual_changes_of_a_type_keep_its_checkpoints_and_its_digest() {
             Limited { total: 0, limit: 100 }
         }
     }
-    let limited = loaded(Limited::default(), &saved(&before)).unwrap();
+    let limited = overwritten(Limited::default(), &saved(&before)).unwrap();
     assert_eq!((limited.total, limited.limit), (3, 100));
     assert_ne!(digest(&limited), digest(&before));
 }
 
 #[test]
-fn a_skipped_field_keeps_what_the_factory_has_given_it() {
+fn with_json_state_a_skipped_field_keeps_what_the_factory_has_given_it() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Limited {
@@ -296,11 +309,11 @@ fn a_skipped_field_keeps_what_the_factory_has_given_it() {
     }
     for number in [1.0, f64::INFINITY] {
         let bytes = saved(&(Limited { numbers: vec![number], longest: 1 },));
-        let (copy,) = loaded((Limited { numbers: vec![5.0, 6.0], longest: 20 },), &bytes).unwrap();
+        let (copy,) = overwritten((Limited { numbers: vec![5.0, 6.0], longest: 20 },), &bytes).unwrap();
         assert_eq!((copy.numbers, copy.longest), (vec![number], 20));
     }
     let of_factory = vec![Limited { numbers: Vec::new(), longest: 20 }];
-    assert_eq!(loaded(of_factory, &saved(&vec![Limited::default()])).unwrap()[0].longest, 0);
+    assert_eq!(overwritten(of_factory, &saved(&vec![Limited::default()])).unwrap()[0].longest, 0);
 }
 
 #[test]
@@ -335,7 +348,7 @@ impl Application for Forgetful {
         self.total
     }
 
-    crate::json_state!(Forgetful);
+    crate::serde_state!(Forgetful);
 }
 
 #[cfg(feature = "testing")]

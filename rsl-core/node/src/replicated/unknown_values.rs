@@ -1,0 +1,45 @@
+//! Collects the saved values for which a state helper finds no field while it loads [V7-60].
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::Ordering;
+
+use crate::ServiceState;
+
+/// The most names in one alert.
+const MAX_NAMES: usize = 16;
+
+thread_local! {
+    /// The signature of the application's `load` is fixed, so the names cannot be a part of its result.
+    static NAMES: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+/// Reports that the `load` on this thread has met a saved value without a field, whether it then fails or not.
+pub fn note_unknown_value(name: &str) {
+    let _ = NAMES.try_with(|names| {
+        let mut names = names.borrow_mut();
+        if names.len() < MAX_NAMES {
+            names.insert(name.to_owned());
+        }
+    });
+}
+
+/// Runs `load`, and raises an alert with the names that it reports.
+pub(super) fn watch(service: &ServiceState, load: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    // A proof may have used this thread.
+    NAMES.take();
+    let loaded = load();
+    let names = Vec::from_iter(NAMES.take());
+    if !names.is_empty() {
+        service.has_unknown_values.store(true, Ordering::Relaxed);
+        tracing::error!(
+            alert = true,
+            see = "docs/RECOVERY.md#the-application-refuses-a-checkpoint",
+            "this build has no field for the saved `{}`, and {}",
+            names.join("`, `"),
+            if loaded.is_ok() { "has dropped the data" } else { "refuses the checkpoint" }
+        );
+    }
+    loaded
+}

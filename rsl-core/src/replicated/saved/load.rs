@@ -1,0 +1,149 @@
+//! Loads a saved state: `serde_state!` replaces the factory's object, and `json_state!` overwrites it [V7-60].
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use byteorder::{LE, ReadBytesExt as _};
+use serde::de::DeserializeOwned;
+use serde::{Deserializer, Serialize};
+
+use super::names::Names;
+use super::watched::watched;
+use super::{JSON_DEPTH, Json, MAGIC, MAX_DEPTH, read, survey, with_stack, write};
+use crate::node::replicated::note_unknown_value;
+
+/// One load into a state.
+#[derive(Debug)]
+pub struct Loader<'a, T> {
+    state: &'a mut T,
+    is_in_place: bool,
+    /// The factory's object, once the loaded one has replaced it.
+    replaced: Option<T>,
+    names: Names,
+}
+
+impl<T: Serialize + DeserializeOwned + Send> Loader<'_, T> {
+    /// Reads the state.
+    ///
+    /// # Errors
+    /// The errors of the state's `Deserialize`.
+    pub fn read<'de, D: Deserializer<'de>>(&mut self, from: D) -> Result<(), D::Error> {
+        let from = watched(from, &mut self.names);
+        if self.is_in_place {
+            return T::deserialize_in_place(from, self.state);
+        }
+        self.replaced = Some(std::mem::replace(self.state, T::deserialize(from)?));
+        Ok(())
+    }
+
+    /// Loads the state. Returns the saved values that have no field, and tells the member about them.
+    fn load(
+        &mut self,
+        from: &mut dyn Read,
+        json: &Json<T>,
+        removed: &[&str],
+    ) -> io::Result<BTreeSet<String>> {
+        let unknown =
+            self.read_either_format(from, json, removed).map_err(|error| self.names.locate(error))?;
+        for name in &unknown {
+            note_unknown_value(name);
+        }
+        Ok(unknown)
+    }
+
+    fn read_either_format(
+        &mut self,
+        from: &mut dyn Read,
+        json: &Json<T>,
+        removed: &[&str],
+    ) -> io::Result<BTreeSet<String>> {
+        let mut from = BufReader::new(from);
+        if from.fill_buf()?.first() != MAGIC.first() {
+            (json.read)(from, self)?;
+            return Ok(self.names.unknown(self.state, removed));
+        }
+        let mut magic = [0; MAGIC.len()];
+        from.read_exact(&mut magic)?;
+        let depth = from.read_u32::<LE>()?;
+        if magic != *MAGIC || depth > MAX_DEPTH {
+            return Err(io::Error::other("the state was saved in another format, or by a later release"));
+        } else if depth <= JSON_DEPTH {
+            read::read(&mut from, depth, self).map_err(io::Error::other)?;
+            return Ok(self.names.unknown(self.state, removed));
+        }
+        let mut bytes = Vec::new();
+        from.read_to_end(&mut bytes)?;
+        with_stack(depth, || {
+            read::read(&bytes[..], depth, self)?;
+            Ok(self.names.unknown(self.state, removed))
+        })
+    }
+}
+
+/// A field that keeps the factory's value: its name, and a function that swaps it between two states.
+pub type Kept<T> = (&'static str, fn(&mut T, &mut T));
+
+/// The `load` of `serde_state!`.
+///
+/// # Errors
+/// When the bytes are not a saved state of this type, or when the load would drop a saved value.
+pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
+    state: &mut T,
+    from: &mut dyn Read,
+    json: &Json<T>,
+    kept: &[Kept<T>],
+    removed: &[&str],
+) -> io::Result<()> {
+    let mut loader = Loader { state, is_in_place: false, replaced: None, names: Names::new() };
+    let unknown = Vec::from_iter(loader.load(from, json, removed)?);
+    if !unknown.is_empty() {
+        return Err(io::Error::other(format!(
+            "this build has no field for the saved `{}`. Give a renamed field its saved name with \
+             `#[serde(rename)]`. If the name is meant to go, add `removed: {unknown:?}` to `serde_state!` \
+             (see docs/TYPES.md#rust)",
+            unknown.join("`, `")
+        )));
+    }
+    if kept.is_empty() {
+        return Ok(());
+    }
+    let mut of_factory = loader.replaced.expect("the load has succeeded");
+    let as_saved = survey(state)?.hash;
+    for (_, swap) in kept {
+        swap(state, &mut of_factory);
+    }
+    if survey(state)?.hash != as_saved {
+        let names = Vec::from_iter(kept.iter().map(|(name, _)| *name)).join(", ");
+        return Err(io::Error::other(format!(
+            "`keep: [{names}]` would overwrite a saved value: list only fields that have `#[serde(skip)]`"
+        )));
+    }
+    Ok(())
+}
+
+/// The `load` of `json_state!`, which programs of release 1.2.0 rely on.
+///
+/// # Errors
+/// When the bytes are not a saved state of this type.
+pub fn load<T: Serialize + DeserializeOwned + Send>(
+    state: &mut T,
+    from: &mut dyn Read,
+    json: &Json<T>,
+) -> io::Result<()> {
+    // `serde` would overwrite the items of the factory's lists in place, and their skipped fields would keep
+    // stale values. A failure only leaves some lists as they are.
+    let _ = catch_unwind(AssertUnwindSafe(|| {
+        let mut own = Vec::new();
+        write::write(state, &mut own)?;
+        read::empty_lists(&own, JSON_DEPTH, state)
+    }));
+    Loader { state, is_in_place: true, replaced: None, names: Names::new() }.load(from, json, &[]).map(drop)
+}
+
+/// Reads a value again after `error`, and adds the field at which it fails.
+pub fn locate<'de, T: serde::Deserialize<'de>>(from: impl Deserializer<'de>, error: io::Error) -> io::Error {
+    let mut names = Names::new();
+    drop(T::deserialize(watched(from, &mut names)));
+    names.locate(error)
+}

@@ -1,0 +1,122 @@
+//! The macros that give a state its `save`, its `load` and a digest.
+
+/// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into
+/// the state's `impl Application`, with the name of the type. The calling crate needs `serde_json`.
+///
+/// A load replaces the factory's object with what `Deserialize` returns, so a field with `#[serde(skip)]` gets
+/// its default. Two optional lists follow the type, in this order:
+///
+/// - `keep` names the skipped fields that keep the factory's value, such as `limit` or `rules.limit`.
+/// - `removed` names the saved values that this build drops on purpose. A load fails at any other value that
+///   has no field. `"fee"` means that name everywhere, and `"accounts.fee"` only inside `accounts`.
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Sum {
+///     total: u64,
+///     #[serde(skip)]
+///     limit: u64,
+/// }
+///
+/// impl rsl_core::replicated::Application for Sum {
+///     type Command = u64;
+///     type Answer = ();
+///
+///     fn apply(&mut self, more: u64) {
+///         self.total += more.min(self.limit);
+///     }
+///
+///     rsl_core::serde_state!(Sum, keep: [limit], removed: ["fee"]);
+/// }
+/// ```
+///
+/// The state is saved as JSON, or as CBOR if JSON would not restore it exactly. It may be nested 4,096 levels
+/// deep. The digest is the same in every process. It ignores the order of maps and sets, and fields that are
+/// saved as zero, empty or `None`. `docs/TYPES.md` lists the types and their changes.
+#[macro_export]
+macro_rules! serde_state {
+    (
+        $type:ty
+        $(, keep: [$($($field:tt).+),+ $(,)?])?
+        $(, removed: [$($removed:expr),* $(,)?])?
+        $(,)?
+    ) => {
+        $crate::save_and_digest!($type);
+
+        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
+            let kept: &[$crate::replicated::saved::Kept<Self>] = &[$($((
+                ::std::stringify!($($field).+),
+                |one, other| ::std::mem::swap(&mut one.$($field).+, &mut other.$($field).+),
+            )),+)?];
+            $crate::replicated::saved::replace(self, from, &$crate::json_calls!(), kept, &[$($($removed),*)?])
+        }
+    };
+}
+
+/// The predecessor of [`serde_state!`](crate::serde_state), with the same bytes and the same digest.
+///
+/// With the Cargo feature `load-in-place`, a load overwrites the saved fields of the factory's object. A saved
+/// value without a field is dropped with an alert.
+#[deprecated(
+    since = "1.3.0",
+    note = "use `serde_state!`, which has the same bytes and digest. When `json_state!` loads, a field with \
+            `#[serde(skip)]` keeps the factory's value, so an index or a cache is stale (release 1.1.0, and a \
+            build without the feature `load-in-place`, reset it). `serde_state!(State)` resets such a field to \
+            its default, and `serde_state!(State, keep: [field])` keeps the factory's value"
+)]
+#[macro_export]
+macro_rules! json_state {
+    ($type:ty) => {
+        $crate::save_and_digest!($type);
+
+        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
+            $crate::replicated::saved::load(self, from, &$crate::json_calls!())
+        }
+    };
+}
+
+/// What `serde_state!` and `json_state!` have in common.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! save_and_digest {
+    ($type:ty) => {
+        fn save(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
+            $crate::replicated::saved::save(self, into, &$crate::json_calls!())
+        }
+
+        fn flaw_of_type(&self) -> ::std::option::Option<::std::string::String> {
+            $crate::replicated::saved::flaw(self, &$crate::json_calls!())
+        }
+
+        fn state_digest(&self) -> ::std::option::Option<&dyn $crate::replicated::StateDigest> {
+            #[allow(non_local_definitions, reason = "the macro stands inside another impl")]
+            impl $crate::replicated::StateDigest for $type {
+                fn digest(&self) -> $crate::replicated::StoreResult<u64> {
+                    $crate::replicated::saved::digest(self)
+                }
+
+                fn scheme(&self) -> u32 {
+                    $crate::replicated::saved::SCHEME
+                }
+            }
+            ::std::option::Option::Some(self)
+        }
+    };
+}
+
+/// Wraps the `serde_json` functions of the calling crate.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! json_calls {
+    () => {
+        $crate::replicated::saved::Json {
+            write: |into, state| ::serde_json::to_writer(into, state).map_err(::std::io::Error::from),
+            parse: |bytes| ::serde_json::from_slice(bytes).map_err(::std::io::Error::from),
+            read: |from, loader| {
+                let mut from = ::serde_json::Deserializer::from_reader(from);
+                loader.read(&mut from)?;
+                from.end().map_err(::std::io::Error::from)
+            },
+        }
+    };
+}

@@ -1,0 +1,202 @@
+//! Finds the values of a checkpoint for which the state has no field [V7-60].
+//!
+//! A plain struct tells its deserializer which values it ignores. With `tag`, `untagged` or `flatten`, `serde`
+//! first copies all values into a buffer, and tells nobody which of them it uses. One rule covers both: a name
+//! that was ignored or buffered is unknown if the loaded state saves it less often at the same place.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use ciborium_ll::{Header, simple};
+use serde::Serialize;
+
+use super::write::{Sink, write_to};
+
+/// The most names that a load reports.
+const MAX_REPORTED: usize = 16;
+
+/// An index into [`Names::places`]. A place has a higher index than its parent.
+pub(super) type PlaceId = usize;
+const ROOT: PlaceId = 0;
+
+/// A place in the shape of the saved state. All items of a collection share one place.
+#[derive(Debug, Default)]
+struct Place {
+    parent: PlaceId,
+    /// `None` for the root, and for the items of a collection.
+    name: Option<Box<str>>,
+    fields: BTreeMap<Box<str>, PlaceId>,
+    items: Option<PlaceId>,
+    /// How often the checkpoint has this name here, minus how often the loaded state has it.
+    surplus: i64,
+    is_ignored: bool,
+    /// `serde` has buffered this value, or a part of it.
+    is_buffered: bool,
+}
+
+/// The tree of the names that a load has read.
+#[derive(Debug)]
+pub(super) struct Names {
+    places: Vec<Place>,
+    /// The place that is being read. After an error, it is the place that has failed.
+    pub(super) at: PlaceId,
+}
+
+impl Names {
+    pub(super) fn new() -> Names {
+        Names { places: vec![Place::default()], at: ROOT }
+    }
+
+    fn add(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {
+        self.places.push(Place { parent, name: name.map(Box::from), ..Place::default() });
+        self.places.len() - 1
+    }
+
+    /// Moves to the next part of `parent`. That part counts as an item until it gets a [name](Self::name).
+    #[inline]
+    pub(super) fn enter(&mut self, parent: PlaceId) {
+        self.at = self.places[parent].items.unwrap_or_else(|| self.add(parent, None));
+        self.places[parent].items = Some(self.at);
+    }
+
+    pub(super) fn name(&mut self, name: &str, is_buffered: bool) {
+        let parent = self.places[self.at].parent;
+        if let Some(known) = self.places[parent].fields.get(name) {
+            self.at = *known;
+        } else {
+            self.at = self.add(parent, Some(name));
+            self.places[parent].fields.insert(name.into(), self.at);
+        }
+        self.places[self.at].surplus += 1;
+        let mut around = self.at;
+        while is_buffered && !self.places[around].is_buffered {
+            self.places[around].is_buffered = true;
+            around = self.places[around].parent;
+        }
+    }
+
+    /// Takes back the last name. A variant without content is saved as a text, and not as a key.
+    pub(super) fn uncount(&mut self) {
+        self.places[self.at].surplus -= 1;
+    }
+
+    pub(super) fn ignore(&mut self) {
+        self.places[self.at].is_ignored = true;
+    }
+
+    /// The names that lead to a place, such as `accounts.credit`.
+    fn path(&self, mut place: PlaceId) -> String {
+        let mut names = Vec::new();
+        while place != ROOT {
+            names.extend(self.places[place].name.as_deref());
+            place = self.places[place].parent;
+        }
+        names.reverse();
+        names.join(".")
+    }
+
+    /// Adds the field that was being read to an error.
+    pub(super) fn locate(&self, error: io::Error) -> io::Error {
+        match &*self.path(self.at) {
+            "" => error,
+            path => io::Error::new(error.kind(), format!("in the field `{path}`: {error}")),
+        }
+    }
+
+    /// The paths of the values that `loaded` has no field for, except those that end in one of `removed`.
+    pub(super) fn unknown(&mut self, loaded: &impl Serialize, removed: &[&str]) -> BTreeSet<String> {
+        let mut unknown = BTreeSet::new();
+        if !self.places.iter().any(|place| place.is_ignored || place.is_buffered) {
+            return unknown;
+        }
+        // If `Serialize` fails, the names that it has not reached remain unknown.
+        let _ = write_to(loaded, Recount { places: &mut self.places, open: Vec::new() });
+        let mut is_missing = vec![false; self.places.len()];
+        for (id, place) in self.places.iter().enumerate() {
+            is_missing[id] = place.surplus > 0 || is_missing[place.parent];
+            // The parts of a buffered value are missing with it, so only the outermost name is reported.
+            let is_suspect = place.is_ignored || (place.is_buffered && !is_missing[place.parent]);
+            if place.surplus > 0 && is_suspect && unknown.len() < MAX_REPORTED {
+                let path = self.path(id);
+                let mut rests = removed.iter().filter_map(|name| path.strip_suffix(name));
+                if !rests.any(|rest| rest.is_empty() || rest.ends_with('.')) {
+                    unknown.insert(path);
+                }
+            }
+        }
+        unknown
+    }
+}
+
+/// Subtracts the names that the loaded state saves.
+struct Recount<'a> {
+    places: &'a mut [Place],
+    open: Vec<Compound>,
+}
+
+/// A list or a map that is being written. It can have several places, because the key of a map looks like
+/// the name of a field.
+struct Compound {
+    places: Vec<PlaceId>,
+    is_map: bool,
+    /// After a key, the places of its value.
+    of_value: Option<Vec<PlaceId>>,
+}
+
+impl Recount<'_> {
+    /// Returns the places of the next key or value. `text` is what JSON has for it if it is a key.
+    fn next(&mut self, text: Option<&str>) -> Vec<PlaceId> {
+        let Some(outer) = self.open.last_mut() else { return vec![ROOT] };
+        if let Some(places) = outer.of_value.take() {
+            return places;
+        }
+        let items = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
+        if outer.is_map {
+            let of_value = outer.of_value.insert(items.clone());
+            for place in &outer.places {
+                if let Some(&field) = text.and_then(|text| self.places[*place].fields.get(text)) {
+                    self.places[field].surplus -= 1;
+                    of_value.push(field);
+                }
+            }
+        }
+        items
+    }
+}
+
+fn key_in_json(key: Header) -> Option<String> {
+    match key {
+        Header::Positive(number) => Some(number.to_string()),
+        Header::Negative(bits) => Some((!i128::from(bits)).to_string()),
+        Header::Float(number) => Some(format!("{number:?}")),
+        Header::Simple(value @ (simple::FALSE | simple::TRUE)) => Some((value == simple::TRUE).to_string()),
+        _ => None,
+    }
+}
+
+impl Sink for Recount<'_> {
+    fn header(&mut self, header: Header) -> io::Result<()> {
+        let is_key = self.open.last().is_some_and(|outer| outer.is_map && outer.of_value.is_none());
+        match header {
+            Header::Tag(_) => {}
+            Header::Break => drop(self.open.pop()),
+            Header::Array(_) | Header::Map(_) => {
+                let places = self.next(None);
+                self.open.push(Compound { places, is_map: matches!(header, Header::Map(_)), of_value: None });
+            }
+            _ if is_key => drop(self.next(key_in_json(header).as_deref())),
+            _ => drop(self.next(None)),
+        }
+        Ok(())
+    }
+
+    fn string(&mut self, text: &str) -> io::Result<()> {
+        self.next(Some(text));
+        Ok(())
+    }
+
+    fn wide(&mut self, _: u128) -> io::Result<()> {
+        self.next(None);
+        Ok(())
+    }
+}

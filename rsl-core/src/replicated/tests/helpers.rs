@@ -1,0 +1,115 @@
+//! Members with `serde_state!` and `json_state!`, on the directories of earlier releases [V7-60].
+
+#![expect(deprecated, reason = "earlier programs use `json_state!`")]
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::net::tls::fixture::Place;
+
+#[derive(Serialize, Deserialize)]
+struct Add {
+    word: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct AddNumber {
+    word: u64,
+}
+
+crate::json_codec!(Add, AddNumber);
+
+macro_rules! words {
+    ($name:ident, $field:ident, $command:ty, $helper:ident) => {
+        #[derive(Default, Serialize, Deserialize)]
+        #[serde(default)]
+        struct $name {
+            $field: Vec<String>,
+        }
+
+        impl Application for $name {
+            type Command = $command;
+            type Answer = String;
+
+            fn apply(&mut self, add: $command) -> String {
+                self.$field.push(add.word.to_string());
+                "done".to_owned()
+            }
+
+            crate::$helper!($name);
+        }
+    };
+}
+
+words!(Old, words, Add, json_state);
+words!(New, words, Add, serde_state);
+words!(OldRenamed, entries, Add, json_state);
+words!(NewRenamed, entries, Add, serde_state);
+words!(Numbers, words, AddNumber, serde_state);
+
+fn copy_of(name: &str) -> Place {
+    let place = Place::new();
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(name);
+    std::fs::create_dir(place.0.join("1")).unwrap();
+    for file in kept.read_dir().unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
+    }
+    place
+}
+
+async fn open<A: Application + Default>(
+    place: &Place,
+    members: &[Member],
+) -> Result<Replicated<A>, StartFailure> {
+    Replicated::start(Settings::new(&place.0, "1", members).unwrap(), A::default).await
+}
+
+/// Adds a word and takes a checkpoint, which needs a matching digest. Returns the saved state.
+async fn add<A: Application<Command = Add> + Default>(place: &Place, members: &[Member]) -> String {
+    let member = open::<A>(place, members).await.unwrap();
+    member.write_anywhere(&Add { word: "c".to_owned() }, TEST_TIMEOUT).await.unwrap();
+    member.checkpoint().await.unwrap();
+    let mut bytes = Vec::new();
+    member.read(|state| state.save(&mut bytes)).await.unwrap().unwrap();
+    member.shutdown().await;
+    String::from_utf8(bytes).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_each_release_moves_to_the_new_macro_and_back() {
+    let members = members(1);
+    for name in ["json-state", "json-state-2"] {
+        assert_eq!(add::<Old>(&copy_of(name), &members).await, r#"{"words":["a","b","c"]}"#);
+        let place = copy_of(name);
+        assert_eq!(add::<New>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
+        assert_eq!(add::<Old>(&place, &members).await, r#"{"words":["a","b","c","c"]}"#);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_value_is_not_taken_for_a_new_digest() {
+    async fn check<A: Application + Default>() {
+        let place = copy_of("json-state-2");
+        let member = open::<A>(&place, &members(1)).await.unwrap();
+        let why = || bindings::health(&member).not_ready.concat();
+        until(|| why().contains("another state")).await;
+        assert!(why().contains("no field for a saved value") && !why().contains("digest_since"), "{}", why());
+        member.shutdown().await;
+    }
+    check::<OldRenamed>().await;
+    // This one refuses the checkpoint, and replays the whole log.
+    check::<NewRenamed>().await;
+}
+
+/// [V7-53]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_command_is_named_with_its_field_and_its_cure() {
+    let place = copy_of("json-state-2");
+    let members = members(1);
+    let why = open::<Numbers>(&place, &members).await.err().unwrap().to_string();
+    for words in ["in the field `word`", "the command at position", "a build that reads the command"] {
+        assert!(why.contains(words), "{why}");
+    }
+    assert!(!why.contains("poison") && !why.contains("skip"), "{why}");
+    assert_eq!(add::<New>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
+}
