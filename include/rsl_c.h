@@ -99,7 +99,7 @@
 #define RSL_ABI_MAJOR 1
 
 // The minor version of the ABI. It rises with additions.
-#define RSL_ABI_MINOR 19
+#define RSL_ABI_MINOR 20
 
 // The request gets a decree of its own.
 #define RSL_REQ_EXCLUSIVE 1

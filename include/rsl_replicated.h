@@ -276,7 +276,8 @@ private:
 //
 // A state without load then gets save, load and a digest, and any other type gets a Codec. A value is a number, an enum, a time, a
 // standard container, pair, tuple, optional, variant or unique_ptr of values, or has serialize itself. Numbers are exact. A later build may
-// append values. In a state they keep their defaults, and in an old command they are zero. docs/TYPES.md has the details.
+// only append values, enumerators and alternatives. Give a new value the default zero or empty, because that is
+// what it gets in an old command. docs/TYPES.md has the details.
 //
 // Logs and checkpoints hold these bytes, so they may never change. A change of the digest needs a new digest_scheme.
 
@@ -2321,6 +2322,21 @@ public:
     // Without a digest it compares the answers.
     void check_history(const std::filesystem::path& file) const {
         detail::check(rsl_test_set_check_history(handle(), detail::c_text(detail::text_of(file))));
+    }
+    // The same pair for the test of an upgrade. The history begins with an empty state in a set that has
+    // set_version, and leaves out the commands that need a higher version. It also holds the texts of view,
+    // which shows what the state means: an enumerator by its name, and not by its number.
+    template <class Draw, class View>
+    void record_history_with(const std::filesystem::path& file, std::uint32_t set_version, std::uint64_t seed,
+                             Draw draw, View view) const {
+        Script<Draw&, View> script{draw, view, std::nullopt};
+        detail::check(rsl_test_set_record_history_with(handle(), detail::c_text(detail::text_of(file)), set_version,
+                                                       seed, script.on_draw, script.on_view, &script));
+    }
+    template <class View> void check_history_with(const std::filesystem::path& file, View view) const {
+        Script<std::nullptr_t, View> script{nullptr, view, std::nullopt};
+        detail::check(
+            rsl_test_set_check_history_with(handle(), detail::c_text(detail::text_of(file)), script.on_view, &script));
     }
 
 private:

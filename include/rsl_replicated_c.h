@@ -406,6 +406,10 @@ extern "C" {
 // Records why the callback that is running on this thread has failed. Returns the value that the callback should return.
 int32_t RSL_CALL rsl_callback_failed(const char *why);
 
+// Reports that the `load` callback on this thread has met a saved value for which the program has no field.
+// The member raises an alert with the name, whether or not the load then fails. Since ABI 1.20.
+rsl_status RSL_CALL rsl_note_unknown_value(const char *name);
+
 // Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0. The check is unnecessary if
 // the set has applied the command before, or if the service declares versions. Call this only inside apply. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
@@ -689,6 +693,24 @@ rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
 // first difference. Since ABI 1.15.
 rsl_status RSL_CALL rsl_test_set_check_history(const struct rsl_test_set *set,
                                                const char *file);
+
+// Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in a
+// set that has set_version, and leaves out the commands that need a higher version. It also holds the texts of
+// view. The function calls draw and view on this thread. Since ABI 1.20.
+rsl_status RSL_CALL rsl_test_set_record_history_with(const struct rsl_test_set *set,
+                                                     const char *file,
+                                                     uint32_t set_version,
+                                                     uint64_t seed,
+                                                     rsl_draw_fn draw,
+                                                     rsl_view_fn view,
+                                                     void *ctx);
+
+// Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks that
+// view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
+rsl_status RSL_CALL rsl_test_set_check_history_with(const struct rsl_test_set *set,
+                                                    const char *file,
+                                                    rsl_view_fn view,
+                                                    void *ctx);
 
 #ifdef __cplusplus
 }  // extern "C"

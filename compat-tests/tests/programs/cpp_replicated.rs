@@ -67,6 +67,7 @@ tests! {
     a_state_on_disk_has_time_and_alarms: "on_disk",
     shake_names_a_broken_clause: "shake",
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
+    the_test_of_an_upgrade_finds_a_changed_meaning: "upgrades",
     usual_types_and_their_changes_work: "types",
     the_deepest_state_fits_the_stack_of_a_callback: "deep",
     a_directory_of_the_first_serialize_opens: "kept",
@@ -111,6 +112,22 @@ fn a_near_miss_does_not_compile() {
         *found.entry(words.unwrap_or(error)).or_insert(0) += 1;
     }
     assert_eq!(found, expected);
+}
+
+#[test]
+fn the_sample_with_protobuf_reads_an_old_order() {
+    let generated = target().join("test-programs/protobuf");
+    std::fs::create_dir_all(&generated).unwrap();
+    let mut protoc = Command::new("protoc");
+    protoc.current_dir(source("samples/replicated"));
+    run(protoc.arg("--cpp_out").arg(&generated).arg("orders.proto")).unwrap();
+    // `Build` puts its arguments before the objects.
+    let build = Build::new(Language::Cpp(17)).arg("-Wl,--no-as-needed,-lprotobuf-lite");
+    let build = build.arg("-Wno-unused-command-line-argument").arg("-g0").arg("-isystem").arg(&generated);
+    let sources = [source("samples/replicated/orders.cc"), generated.join("orders.pb.cc")];
+    build.program(&sources, debug_library().unwrap(), &generated.join("orders")).unwrap();
+    let done = Command::new(generated.join("orders")).output().unwrap();
+    assert!(done.status.success() && done.stdout == b"7 PAID;\n", "{done:?}");
 }
 
 /// Three processes of the sample form a set. The check of the installation runs the sample's own test.

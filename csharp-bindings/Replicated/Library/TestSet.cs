@@ -126,6 +126,25 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
         return steps.RunAsync(set => Native.rsl_test_set_check_history(set, file));
     }
 
+    /// <summary>
+    /// Writes a file for <see cref="CheckHistoryWithAsync"/>, which tests an upgrade. The history begins with an
+    /// empty state in a set that has <paramref name="setVersion"/>, and leaves out the commands that need a
+    /// higher version. It also holds the texts of <paramref name="view"/>, which shows what the state means.
+    /// </summary>
+    public Task RecordHistoryWithAsync<TCommand>(string file, uint setVersion, ulong seed, Func<ulong, TCommand> command, Func<TState, string> view)
+    {
+        ArgumentNullException.ThrowIfNull(file);
+        ArgumentNullException.ThrowIfNull(command);
+        return steps.RecordHistoryWithAsync(file, setVersion, seed, random => command(random), Untyped(view));
+    }
+
+    /// <summary>Like <see cref="CheckHistoryAsync"/>, but first checks that the view gives the recorded texts.</summary>
+    public Task CheckHistoryWithAsync(string file, Func<TState, string> view)
+    {
+        ArgumentNullException.ThrowIfNull(file);
+        return steps.CheckHistoryWithAsync(file, Untyped(view));
+    }
+
     /// <inheritdoc/>
     public void Dispose() => DisposeAsync().AsTask().GetAwaiter().GetResult();
 

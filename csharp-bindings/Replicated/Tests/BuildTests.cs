@@ -96,6 +96,9 @@ static class BuildTests
         await first.CheckHistoryAsync(file);
         await using var other = await TestSet.StartAsync(1, () => new Function<long, long>(number => number));
         Contains("reads the history differently", (await Fails(Failure.Failed, () => other.CheckHistoryAsync(file))).Message);
+        await first.RecordHistoryWithAsync(file, 0, 1, random => (long)(random % 9), _ => "paid");
+        await first.CheckHistoryWithAsync(file, _ => "paid");
+        Contains("`open` instead of `paid`", (await Fails(Failure.Failed, () => first.CheckHistoryWithAsync(file, _ => "open"))).Message);
         File.Delete(file);
     }
 

@@ -31,6 +31,7 @@
 mod addresses;
 mod contract;
 mod flaw;
+mod history;
 mod shake;
 #[cfg(test)]
 mod tests;

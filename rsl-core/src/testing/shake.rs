@@ -1,7 +1,6 @@
 //! Checks that an application follows the library's rules, and runs the application under random faults.
 
 use std::fmt::Debug;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::contract::{self, Origin};
@@ -94,58 +93,18 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Writes a file for [`check_history`](Self::check_history). Keep the file with your tests. It holds about 70 commands with their
-    /// answers and digests, and some checkpoints. The commands are applied to a copy of the present state, not to the set itself.
-    ///
-    /// # Errors
-    /// When the application fails.
-    ///
-    /// # Panics
-    /// When the file cannot be written.
-    pub async fn record_history(
-        &self,
-        file: impl AsRef<Path>,
-        seed: u64,
-        mut command: impl FnMut(u64) -> A::Command,
-    ) -> Result<(), Flaw> {
-        let (mut random, file) = (Prng::new(seed), file.as_ref());
-        let commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
-        let bytes = contract::record_history(&self.origin().await?, &commands)?;
-        std::fs::write(file, bytes)
-            .unwrap_or_else(|error| panic!("{} cannot be written: {error}", file.display()));
-        Ok(())
-    }
-
-    /// Loads the checkpoints and replays the commands in a file from [`record_history`](Self::record_history), and checks that this build
-    /// and process produce the recorded digests. If there is no digest, it compares the answers.
-    ///
-    /// # Errors
-    /// [`Flaw::HistoryDiffers`] names the first difference.
-    ///
-    /// # Panics
-    /// When the file cannot be read, or is damaged.
-    pub fn check_history(&self, file: impl AsRef<Path>) -> Result<(), Flaw> {
-        let origin = Origin {
-            open: Arc::clone(&self.open),
-            note: self.note,
-            parent: self.directory.path().to_owned(),
-            saved: None,
-        };
-        let checked = std::fs::read(&file).and_then(|bytes| contract::check_history(&origin, &bytes));
-        checked.unwrap_or_else(|error| panic!("{} cannot be read: {error}", file.as_ref().display()))
-    }
-
     /// Returns the leader's current state as the starting point of the checks. An empty state would not do, because the commands may depend
     /// on the test's earlier writes, such as the creation of a table.
-    async fn origin(&self) -> Result<Origin<A>, Flaw> {
+    pub(super) async fn origin(&self) -> Result<Origin<A>, Flaw> {
         let leader = self.member(self.leader().await);
         leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));
-        Ok(Origin {
-            open: Arc::clone(&self.open),
-            note: self.note,
-            parent: self.directory.path().to_owned(),
-            saved: leader.saved().map_err(|error| Flaw::LoadDiffers(error.to_string()))?,
-        })
+        let saved = leader.saved().map_err(|error| Flaw::LoadDiffers(error.to_string()))?;
+        Ok(Origin { saved, ..self.empty_origin() })
+    }
+
+    pub(super) fn empty_origin(&self) -> Origin<A> {
+        let parent = self.directory.path().to_owned();
+        Origin { open: Arc::clone(&self.open), note: self.note, parent, saved: None }
     }
 
     fn reload<V: PartialEq + Debug>(&self, member: usize, view: impl Fn(&A) -> V) -> Result<(), String> {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ffi::{c_char, c_void};
 use std::io::{self, Read, Write};
 
-use rsl_core::replicated::Applying;
+use rsl_core::replicated::{Applying, bindings};
 
 use super::application::microseconds;
 use super::rsl_applying;
@@ -99,6 +99,19 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
         Ok(())
     });
     RSL_E_CALLBACK
+}
+
+/// Reports that the `load` callback on this thread has met a saved value for which the program has no field.
+/// The member raises an alert with the name, whether or not the load then fails. Since ABI 1.20.
+///
+/// # Safety
+/// `name` is NULL or a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_note_unknown_value(name: *const c_char) -> rsl_status {
+    guard!(caught, [name = text(name)] {
+        bindings::note_unknown_value(name);
+        Ok(())
+    })
 }
 
 /// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0. The check is unnecessary if

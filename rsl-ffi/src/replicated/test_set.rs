@@ -337,6 +337,46 @@ pub unsafe extern "C" fn rsl_test_set_check_history(
     })
 }
 
+/// Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in a
+/// set that has set_version, and leaves out the commands that need a higher version. It also holds the texts of
+/// view. The function calls draw and view on this thread. Since ABI 1.20.
+///
+/// # Safety
+/// All pointers follow the rules of the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_record_history_with(
+    set: *const rsl_test_set,
+    file: *const c_char,
+    set_version: u32,
+    seed: u64,
+    draw: rsl_draw_fn,
+    view: rsl_view_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), file = path(file)] {
+        let command = drawer(draw, ctx)?;
+        let view = viewer(view, ctx)?;
+        set.shared()?.record_history_with(file, set_version, seed, command, view).map_err(failed)
+    })
+}
+
+/// Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks that
+/// view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
+///
+/// # Safety
+/// All pointers follow the rules of the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_check_history_with(
+    set: *const rsl_test_set,
+    file: *const c_char,
+    view: rsl_view_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), file = path(file)] {
+        set.shared()?.check_history_with(file, viewer(view, ctx)?).map_err(failed)
+    })
+}
+
 fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Command, Fail> {
     let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
     Ok(move |random| {

@@ -33,6 +33,7 @@ const FOR_TESTS: &[Need] = &[
     CMAKE[1],
     ("pkg-config", "pkg-config"),
     ("openssl", "openssl"),
+    ("protoc", "protobuf-compiler libprotobuf-dev"),
     ("kill", "procps"),
     ("mcs", "mono-mcs"),
     ("mono", "mono-runtime"),

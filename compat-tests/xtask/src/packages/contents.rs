@@ -143,7 +143,7 @@ fn common() -> Result<Vec<Entry>> {
     entries.extend(directory(
         "share/rsl/samples/replicated",
         "compat-tests/cpp/samples/replicated",
-        &["cc", "h"],
+        &["cc", "h", "proto"],
     )?);
     entries.extend(directory("share/rsl/host", "compat-tests/cpp/host", &["cc", "h"])?);
     entries.extend(documents()?);

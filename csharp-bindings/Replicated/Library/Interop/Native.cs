@@ -167,6 +167,12 @@ internal static unsafe partial class Native
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_test_set_check_history(SetHandle set, string file);
 
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_test_set_record_history_with(SetHandle set, string file, uint set_version, ulong seed, nint draw, nint view, nint ctx);
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_test_set_check_history_with(SetHandle set, string file, nint view, nint ctx);
+
     [StructLayout(LayoutKind.Sequential)]
     internal struct Command
     {

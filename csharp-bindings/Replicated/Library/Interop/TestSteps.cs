@@ -84,6 +84,14 @@ internal sealed unsafe class TestSteps
     internal Task RecordHistoryAsync(string file, ulong seed, Func<ulong, object?> draw) =>
         RunAsync(new(Application, _ => "", draw), (set, context) => Native.rsl_test_set_record_history(set, file, seed, DrawCallback, context));
 
+    internal Task RecordHistoryWithAsync(string file, uint version, ulong seed, Func<ulong, object?> draw, Func<object, string> view) =>
+        RunAsync(
+            new(Application, view, draw),
+            (set, context) => Native.rsl_test_set_record_history_with(set, file, version, seed, DrawCallback, ViewCallback, context));
+
+    internal Task CheckHistoryWithAsync(string file, Func<object, string> view) =>
+        RunAsync(new(Application, view, null), (set, context) => Native.rsl_test_set_check_history_with(set, file, ViewCallback, context));
+
     [UnmanagedCallersOnly]
     private static int OnView(nint context, nint state, nint output)
     {

@@ -2,23 +2,28 @@
 //!
 //! After `RSLHIST1`, each step has five fields: a log entry, a checkpoint of the state after it, the decree, the digest and the answers. A
 //! field is its length (8 bytes) and its content, and is empty if the step lacks it. The file ends with a checksum of all earlier bytes.
-//! The digest of a state helper such as `json_state!` is followed by the version of the digest algorithm (4 bytes), unless that version
-//! is 0.
+//! The digest of a state helper such as `serde_state!` is followed by the version of the digest algorithm (4 bytes), unless that version
+//! is 0. After `RSLHIST2`, a step has a sixth field: the byte 1 and the text of the view, or nothing.
 
 use std::io;
 
 use bytes::Bytes;
 
 use super::encoded;
-use super::recording::{Recording, STRIDE, other_answer};
-use super::subject::{Origin, Subject, call};
+use super::recording::{Recording, STRIDE, other_answer, vote_of};
+use super::subject::{Origin, Subject, call, caught};
+use crate::node::replicated::{Kind, Time};
 use crate::replicated::Replicable;
-use crate::replicated::probe::Answers;
+use crate::replicated::probe::{Answers, Saved};
 use crate::testing::Flaw;
 use crate::types::Decree;
 use crate::wire::{Message, Vote, checksum};
 
 const MAGIC: &[u8; 8] = b"RSLHIST1";
+const MAGIC_WITH_VIEWS: &[u8; 8] = b"RSLHIST2";
+
+/// Shows the meaning of a state as a text that all builds agree on.
+pub(in crate::testing) type View<'a, A> = &'a dyn Fn(&A) -> String;
 
 struct Step<'a> {
     vote: Option<Vote>,
@@ -27,6 +32,7 @@ struct Step<'a> {
     digest: Option<u64>,
     scheme: u32,
     answers: Answers,
+    view: Option<&'a str>,
 }
 
 fn put(field: &[u8], into: &mut Vec<u8>) {
@@ -44,7 +50,7 @@ fn number(field: &[u8]) -> Option<u64> {
 }
 
 impl<'a> Step<'a> {
-    fn write(&self, into: &mut Vec<u8>) {
+    fn write(&self, has_views: bool, into: &mut Vec<u8>) {
         let mut answers = Vec::new();
         self.answers.iter().for_each(|answer| put(answer.as_deref().unwrap_or_default(), &mut answers));
         let vote = self.vote.as_ref().map_or(&[][..], |vote| vote.encoded());
@@ -55,9 +61,12 @@ impl<'a> Step<'a> {
         [vote, self.checkpoint, &self.decree.0.to_le_bytes(), &digest, &answers]
             .into_iter()
             .for_each(|field| put(field, into));
+        if has_views {
+            put(self.view.map(|view| format!("\x01{view}")).unwrap_or_default().as_bytes(), into);
+        }
     }
 
-    fn read(from: &mut &'a [u8]) -> Option<Step<'a>> {
+    fn read(from: &mut &'a [u8], has_views: bool) -> Option<Step<'a>> {
         let vote = match take(from)? {
             [] => None,
             bytes => match Message::decode(&Bytes::copy_from_slice(bytes)).ok()? {
@@ -72,7 +81,8 @@ impl<'a> Step<'a> {
         let answers = std::iter::from_fn(|| {
             take(&mut answers).map(|answer| Some(answer.to_vec()).filter(|_| !answer.is_empty()))
         });
-        Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect() })
+        let view = if has_views { str::from_utf8(take(from)?).ok()?.strip_prefix('\x01') } else { None };
+        Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect(), view })
     }
 
     /// Returns the recorded digest, unless `subject` uses a different version of the digest algorithm.
@@ -80,43 +90,95 @@ impl<'a> Step<'a> {
         self.digest.filter(|_| subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme))
     }
 
-    /// Checks that `subject` has the recorded digest. A later build of the application may add a digest, but must not remove it.
-    fn compare<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
-        let is_same = self.digest_for(subject).is_none_or(|digest| subject.digest() == Some(digest));
-        if is_same {
-            Ok(())
-        } else {
-            Err(format!("the state after decree {} has another digest", self.decree))
+    /// Checks that `subject` has the recorded digest. A later build may add a digest, but must not remove it.
+    /// It may also encode its answers in another way, so they count only if there is no digest to compare.
+    fn compare_digest<A: Replicable>(&self, subject: &Subject<A>, answers: &Answers) -> Result<(), String> {
+        match self.digest_for(subject) {
+            Some(digest) if subject.digest() == Some(digest) => Ok(()),
+            Some(_) => Err(format!("the state after decree {} has another digest", self.decree)),
+            None => other_answer::<A::Answer>(&self.answers, answers)
+                .map_or(Ok(()), |other| Err(format!("in decree {} {other}", self.decree))),
         }
     }
 
-    fn replay<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
-        let Some(vote) = &self.vote else { return Ok(()) };
-        let answers = call(|| subject.core.execute(vote, || ()))?;
-        // A later build may encode its answers in another way, so answers are compared only if there is no digest to compare.
-        let other =
-            other_answer::<A::Answer>(&self.answers, &answers).filter(|_| self.digest_for(subject).is_none());
-        other.map_or_else(|| self.compare(subject), |other| Err(format!("in decree {} {other}", self.decree)))
+    fn compare_view<A: Replicable>(&self, subject: &Subject<A>, view: View<'_, A>) -> Result<(), String> {
+        let Some(recorded) = self.view else { return Ok(()) };
+        let found = caught(|| subject.core.read(view))?;
+        if found == recorded {
+            return Ok(());
+        }
+        Err(format!("the view after decree {} shows `{found}` instead of `{recorded}`", self.decree))
+    }
+
+    /// The step before the first command, without a way to reach it.
+    fn first<A: Replicable>(subject: &Subject<A>) -> Step<'a> {
+        Step {
+            vote: None,
+            checkpoint: &[],
+            decree: subject.core.decree(),
+            digest: subject.digest(),
+            scheme: subject.core.digest_scheme().unwrap_or_default(),
+            answers: Vec::new(),
+            view: None,
+        }
     }
 }
 
+/// Records commands that follow the state of `origin`.
 pub(in crate::testing) fn record_history<A: Replicable>(
     origin: &Origin<A>,
     commands: &[A::Command],
 ) -> Result<Vec<u8>, Flaw> {
-    let commands = encoded(commands);
-    let (recording, subject) = (Recording::first(origin, &commands, &|_| ())?, origin.start()?);
-    let (mut bytes, scheme) = (MAGIC.to_vec(), subject.core.digest_scheme().unwrap_or_default());
+    let mut bytes = MAGIC.to_vec();
     if let Some(saved) = &origin.saved {
-        let (checkpoint, decree) = (&saved.bytes[..], saved.decree);
-        Step { vote: None, checkpoint, decree, digest: subject.digest(), scheme, answers: Vec::new() }
-            .write(&mut bytes);
+        Step { checkpoint: &saved.bytes, ..Step::first(&origin.start()?) }.write(false, &mut bytes);
     }
+    finish(bytes, origin, commands, None, true)
+}
+
+/// Records commands and views in a new set that has this version.
+pub(in crate::testing) fn record_views<A: Replicable>(
+    mut origin: Origin<A>,
+    version: u32,
+    commands: &[A::Command],
+    view: View<'_, A>,
+) -> Result<Vec<u8>, Flaw> {
+    let subject = origin.empty()?;
+    let vote = vote_of(Decree(1), vec![Kind::Version(version).bare(None)]);
+    call(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails)?;
+    origin.saved = Some(Saved { bytes: subject.save()?, decree: vote.decree(), time: Time::default() });
+    let mut bytes = MAGIC_WITH_VIEWS.to_vec();
+    Step { vote: Some(vote), ..Step::first(&subject) }.write(true, &mut bytes);
+    // During an upgrade, the earlier build never loads what the new one has saved.
+    let has_checkpoints = subject.core.read(A::own_version) == version;
+    finish(bytes, &origin, commands, Some(view), has_checkpoints)
+}
+
+/// Appends the steps of the commands, and the checksum.
+fn finish<A: Replicable>(
+    mut bytes: Vec<u8>,
+    origin: &Origin<A>,
+    commands: &[A::Command],
+    view: Option<View<'_, A>>,
+    has_checkpoints: bool,
+) -> Result<Vec<u8>, Flaw> {
+    let commands = encoded(commands);
+    let show = |state: &A| view.map(|view| view(state));
+    let recording = Recording::first(origin, &commands, &show)?;
+    let subject = origin.start()?;
     for (at, step) in recording.steps.iter().enumerate() {
         recording.follow(&subject, at, at + 1).map_err(Flaw::NotDeterministic)?;
-        let checkpoint = &if at % STRIDE == 0 { subject.save()? } else { Vec::new() };
-        let (vote, decree, answers) = (Some(step.vote.clone()), step.vote.decree(), step.answers.clone());
-        Step { vote, checkpoint, decree, digest: step.digest, scheme, answers }.write(&mut bytes);
+        let checkpoint = if has_checkpoints && at % STRIDE == 0 { subject.save()? } else { Vec::new() };
+        let step = Step {
+            vote: Some(step.vote.clone()),
+            checkpoint: &checkpoint,
+            decree: step.vote.decree(),
+            digest: step.digest,
+            scheme: subject.core.digest_scheme().unwrap_or_default(),
+            answers: step.answers.clone(),
+            view: step.view.as_deref(),
+        };
+        step.write(view.is_some(), &mut bytes);
     }
     bytes.extend(checksum(&bytes).to_le_bytes());
     Ok(bytes)
@@ -126,6 +188,7 @@ pub(in crate::testing) fn record_history<A: Replicable>(
 pub(in crate::testing) fn check_history<A: Replicable>(
     origin: &Origin<A>,
     bytes: &[u8],
+    view: Option<View<'_, A>>,
 ) -> io::Result<Result<(), Flaw>> {
     let damaged = || {
         io::Error::other(
@@ -133,19 +196,41 @@ pub(in crate::testing) fn check_history<A: Replicable>(
         )
     };
     let (fields, sum) = bytes.split_last_chunk().ok_or_else(damaged)?;
-    let mut rest =
-        fields.strip_prefix(MAGIC).filter(|_| checksum(fields).to_le_bytes() == *sum).ok_or_else(damaged)?;
+    let (magic, mut rest) = fields.split_first_chunk().ok_or_else(damaged)?;
+    let has_views = magic == MAGIC_WITH_VIEWS;
+    if checksum(fields).to_le_bytes() != *sum || !(has_views || magic == MAGIC) {
+        return Err(damaged());
+    } else if view.is_some() && !has_views {
+        return Err(io::Error::other("it was recorded without a view"));
+    }
     let mut steps = Vec::new();
     while !rest.is_empty() {
-        steps.push(Step::read(&mut rest).ok_or_else(damaged)?);
+        steps.push(Step::read(&mut rest, has_views).ok_or_else(damaged)?);
     }
-    Ok(repeat(origin, &steps))
+    let digests = || repeat(origin, &steps, &|step, subject, answers| step.compare_digest(subject, answers));
+    let Some(view) = view else { return Ok(digests()) };
+    // All views come first, so that a build that changes its digest on purpose still has them checked.
+    let views = repeat(origin, &steps, &|step, subject, _| step.compare_view(subject, view));
+    Ok(views.and_then(|()| digests().map_err(|flaw| flaw.at("although all views are the same"))))
 }
 
+/// Compares a step with a state, and with the answers that have led to that state.
+type Compare<'a, A> = &'a dyn Fn(&Step<'_>, &Subject<A>, &Answers) -> Result<(), String>;
+
 /// Replays the log from its beginning, and from each checkpoint.
-fn repeat<A: Replicable>(origin: &Origin<A>, steps: &[Step<'_>]) -> Result<(), Flaw> {
-    let replay =
-        |subject: &Subject<A>, steps: &[Step<'_>]| steps.iter().try_for_each(|step| step.replay(subject));
+fn repeat<A: Replicable>(
+    origin: &Origin<A>,
+    steps: &[Step<'_>],
+    compare: Compare<'_, A>,
+) -> Result<(), Flaw> {
+    let replay = |subject: &Subject<A>, steps: &[Step<'_>]| -> Result<(), String> {
+        for step in steps {
+            if let Some(vote) = &step.vote {
+                compare(step, subject, &call(|| subject.core.execute(vote, || ()))?)?;
+            }
+        }
+        Ok(())
+    };
     if steps.first().is_some_and(|first| first.vote.is_some()) {
         replay(&origin.empty()?, steps)
             .map_err(|why| Flaw::HistoryDiffers(format!("in a replay of the log, {why}")))?;
@@ -153,7 +238,7 @@ fn repeat<A: Replicable>(origin: &Origin<A>, steps: &[Step<'_>]) -> Result<(), F
     for (at, step) in steps.iter().enumerate().filter(|(_, step)| !step.checkpoint.is_empty()) {
         let (subject, mut saved) = (origin.empty()?, step.checkpoint);
         call(|| subject.core.load(Some((&mut saved, step.decree))))
-            .and_then(|()| step.compare(&subject))
+            .and_then(|()| compare(step, &subject, &Vec::new()))
             .and_then(|()| replay(&subject, &steps[at + 1..]))
             .map_err(|why| {
                 Flaw::HistoryDiffers(format!("from the checkpoint of decree {} on, {why}", step.decree))

@@ -25,7 +25,7 @@ use std::fmt::Debug;
 
 use super::Flaw;
 use crate::replicated::{Codec, Replicable};
-pub(super) use history::{check_history, record_history};
+pub(super) use history::{View, check_history, record_history, record_views};
 pub(super) use recording::COMMANDS;
 use recording::Recording;
 pub(super) use subject::Origin;

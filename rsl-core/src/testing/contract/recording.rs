@@ -69,6 +69,10 @@ pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> 
     if requests.is_empty() {
         requests.push(Kind::Alarm.bare(time));
     }
+    vote_of(decree, requests)
+}
+
+pub(super) fn vote_of(decree: Decree, requests: Vec<Bytes>) -> Vote {
     let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), decree, 1, Ballot::EMPTY);
     Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).expect("the commands fit a vote")
 }
