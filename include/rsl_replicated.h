@@ -183,7 +183,7 @@ enum class Code {
 // What a caller should do after a failure.
 enum class Advice {
     Retry,    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
-    Unknown,  // The command may have been executed, so only write_once and write_with_key can be repeated without harm.
+    Unknown,  // The command may have been executed, so only a write with an id or a key may be repeated.
     Refused,  // Nothing was executed, and a repeat at this member would fail in the same way.
 };
 
@@ -1946,8 +1946,17 @@ public:
     Call<Answer> write_once(RequestId id, const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_ONCE, id, timeout);
     }
-    // Like write_once, with an idempotency key of 1 to 1,024 bytes. For the retention from the start of the first call, a repeat at any
-    // member gets the first answer, and another command gets OtherCommand. KeysFull says that the setting key_memory is used up.
+    // Like write_once, with an idempotency key of 1 to 1,024 bytes. `request` is what the client has asked
+    // for, such as the method, path and body of an HTTP request. For the retention from the start of the
+    // first call, the same bytes get the first answer at any member, whatever the command is, and other bytes
+    // get OtherCommand. KeysFull says that the setting key_memory is used up, and TooEarly that a member may
+    // run a release before 1.3.0.
+    Call<Answer> write_idempotent(std::string_view key, std::string_view request, std::chrono::milliseconds retention,
+                                  const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
+        return submit(command, RSL_WRITE_KEY | RSL_WRITE_REQUEST, {}, timeout, key, retention, request);
+    }
+    // The earlier form of write_idempotent. It compares the commands, so it can give the first answer to
+    // another request, and it refuses a retry whose command has a new random id.
     Call<Answer> write_with_key(std::string_view key, std::chrono::milliseconds retention, const Command& command,
                                 Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_KEY, {}, timeout, key, retention);
@@ -2159,7 +2168,7 @@ private:
                        [&](auto done, void* ctx) { return rsl_replica_read(handle(), Reading::on_read, done, ctx); });
     }
     Call<Answer> submit(const Command& command, std::uint32_t flags, RequestId id, Timeout timeout, std::string_view key = {},
-                        std::chrono::milliseconds retention = {}) const {
+                        std::chrono::milliseconds retention = {}, std::string_view of_client = {}) const {
         return begin<Answer, detail::answer_of<Answer>>([&](auto done, void* ctx) {
             std::string space;
             rsl_write request = detail::write_of<State>(command, space);
@@ -2167,6 +2176,7 @@ private:
             request.client = id.client;
             request.number = id.number;
             request.key = {reinterpret_cast<const std::uint8_t*>(key.data()), key.size()};
+            request.request = {reinterpret_cast<const std::uint8_t*>(of_client.data()), of_client.size()};
             request.retention_ms = static_cast<std::uint64_t>(std::max<std::int64_t>(retention.count(), 0));
             request.timeout_ms = detail::limit_of(timeout);
             return rsl_replica_write(handle(), &request, done, ctx);

@@ -40,7 +40,7 @@
 #define RSL_OUTCOME_INVALID 4
 
 // The command cannot be used yet. Some member lacks the service version that the command needs, or runs a library release that does not
-// support idempotency keys.
+// support this kind of idempotency key.
 #define RSL_OUTCOME_TOO_EARLY 5
 
 // The replica has ended, or is being stopped.
@@ -68,7 +68,8 @@
 // Any other failure. The text gives the reason.
 #define RSL_OUTCOME_FAILED 13
 
-// The request number or idempotency key was already used for a different command. Since ABI 1.15.
+// The request number or idempotency key was already used for a different request, whose command stands.
+// Since ABI 1.15.
 #define RSL_OUTCOME_OTHER_COMMAND 14
 
 // The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
@@ -83,9 +84,14 @@
 // Flag of a write: only the leader accepts the write, and the write has no time limit.
 #define RSL_WRITE_AT_LEADER 2
 
-// Flag of a write: the command is applied only once for as long as the set retains its idempotency key. Do not combine it with
-// other flags. Since ABI 1.16.
+// Flag of a write: the command is applied only once for as long as the set retains its idempotency key.
+// Combine it with RSL_WRITE_REQUEST, and with no other flag. Alone, it tells a repeat from another request
+// by a comparison of the commands, which is not exact. Since ABI 1.16.
 #define RSL_WRITE_KEY 4
+
+// Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
+// bytes as the first time. Every member needs release 1.3.0 from then on. Since ABI 1.20.
+#define RSL_WRITE_REQUEST 8
 
 // The library may verify a checkpoint by loading it into a temporary second state, which may share data with the first. If the application
 // has no `snapshot` callback, no command is applied during the verification.
@@ -328,6 +334,9 @@ typedef struct rsl_write {
   struct rsl_slice key;
   // With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI 1.16.
   uint64_t retention_ms;
+  // With RSL_WRITE_REQUEST: what the client has asked for, such as the method, path and body of an HTTP
+  // request. It may have any length, because only its SHA-256 is kept. Since ABI 1.20.
+  struct rsl_slice request;
 } rsl_write;
 
 // How a call has ended. None of the strings is ever NULL.

@@ -237,6 +237,45 @@ fn a_wait_ends_when_it_is_cancelled_and_a_write_has_no_number() {
     }
 }
 
+#[test]
+fn the_request_of_a_write_counts_only_with_its_flag_and_a_key() {
+    let seen = Seen::default();
+    let directory = tempfile::tempdir().unwrap();
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    let slice = |bytes: &'static [u8]| rsl_slice { bytes: bytes.as_ptr(), len: bytes.len() };
+    // SAFETY: zeroes are a write, the handle lives until it is freed here, and the other pointers are valid.
+    unsafe {
+        let first = rsl_write {
+            struct_size: size_of::<rsl_write>().try_into().unwrap(),
+            flags: RSL_WRITE_KEY | RSL_WRITE_REQUEST,
+            key: slice(b"k"),
+            retention_ms: 3_600_000,
+            ..std::mem::zeroed()
+        };
+        let other = rsl_write { request: slice(b"other"), ..first };
+        let earlier_size = std::mem::offset_of!(rsl_write, request).try_into().unwrap();
+        for (write, code) in [
+            (first, RSL_OUTCOME_OK),
+            (rsl_write { bytes: b"id".as_ptr(), len: 2, ..first }, RSL_OUTCOME_OK),
+            (other, RSL_OUTCOME_OTHER_COMMAND),
+            (rsl_write { flags: RSL_WRITE_KEY, ..other }, RSL_OUTCOME_OK),
+            (rsl_write { flags: RSL_WRITE_KEY, struct_size: earlier_size, ..other }, RSL_OUTCOME_OK),
+        ] {
+            let ended = begin(|| (), |ctx| rsl_replica_write(replica, &raw const write, Some(done), ctx));
+            assert_eq!(outcome(&ended).0, code, "{write:?}");
+        }
+        for (write, text) in [
+            (rsl_write { flags: RSL_WRITE_REQUEST, ..first }, "needs RSL_WRITE_KEY"),
+            (rsl_write { flags: first.flags | RSL_WRITE_ONCE, ..first }, "has no number"),
+            (rsl_write { request: rsl_slice { bytes: null(), len: 1 }, ..first }, "request"),
+        ] {
+            assert_eq!(rsl_replica_write(replica, &raw const write, Some(done), null_mut()), RSL_E_ARGUMENT);
+            assert!(last_error().contains(text), "{}", last_error());
+        }
+        rsl_replica_free(replica);
+    }
+}
+
 /// Copies of the commands would take 64 GiB.
 #[test]
 fn many_commands_are_counted_before_they_are_copied() {

@@ -76,7 +76,11 @@ inline void web() {
     CHECK(bank.write_with_key("a", 1h, add(5)).get().value == 5);
     CHECK(other.write_with_key("a", 1h, add(5)).get().value == 5);
     FAILS(OtherCommand, "", other.write_with_key("a", 1h, add(6)));
-    CHECK(bank.write_with_key(std::string(1, '\0'), 1h, add(1)).get().value == 6);
+    const std::string zero(1, '\0');
+    CHECK(bank.write_idempotent(zero, {}, 1h, add(1)).get().value == 6);
+    CHECK(other.write_idempotent(zero, "", 1h, add(2)).get().value == 6);
+    FAILS(OtherCommand, "first command stands", other.write_idempotent(zero, zero, 1h, add(1)));
+    CHECK(other.write_with_key(zero, 1h, add(1)).get().value == 6);
     CHECK(FAILS(KeysFull, "key_memory", bank.write_with_key("c", 1h, add(1))).advice() == rsl::Advice::Retry);
     FAILS(Invalid, "empty", bank.write_with_key("", 1h, add(1)));
     FAILS(Invalid, "retention", bank.write_with_key("c", -1s, add(1)));

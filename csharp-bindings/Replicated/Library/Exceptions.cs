@@ -46,7 +46,7 @@ public enum Failure
     /// <summary>Any other failure. The message gives the reason.</summary>
     Failed = 13,
 
-    /// <summary>The number or the key of this request was used for another command.</summary>
+    /// <summary>The number or the key was used for another request, whose command stands.</summary>
     OtherCommand = 14,
 
     /// <summary>The set has no room for another idempotency key until earlier ones end. See the setting KeyMemory.</summary>

@@ -46,8 +46,27 @@ public static class ReplicatedExtensions
         WriteCall<TCommand, TAnswer>.Start(member.Replica, command, new() { Id = id }, cancellationToken);
 
     /// <summary>
-    /// Replicates a command once within the retention of an idempotency key. A repeat at any member gets the first answer, and another
-    /// command gets <see cref="Failure.OtherCommand"/>.
+    /// Replicates a command once within the retention of an idempotency key. <paramref name="request"/> is
+    /// what the client has asked for, such as the method, path and body of an HTTP request. The same bytes
+    /// get the first answer at any member, whatever the command is, and other bytes get
+    /// <see cref="Failure.OtherCommand"/>. It fails with <see cref="Failure.TooEarly"/> until every member
+    /// runs release 1.3.0.
+    /// </summary>
+    /// <exception cref="ReplicatedException">There is no answer. A repeat within the retention is always harmless.</exception>
+    /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
+    public static ValueTask<TAnswer> WriteIdempotentAsync<TCommand, TAnswer>(
+        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
+        string key,
+        ReadOnlyMemory<byte> request,
+        TimeSpan retention,
+        TCommand command,
+        CancellationToken cancellationToken = default) =>
+        WriteCall<TCommand, TAnswer>.Start(
+            member.Replica, command, new() { Key = new(key, retention) { Request = request } }, cancellationToken);
+
+    /// <summary>
+    /// The earlier form of <see cref="WriteIdempotentAsync"/>. It compares the commands, so it can give the
+    /// first answer to another request, and it refuses a retry whose command has a new random id.
     /// </summary>
     /// <exception cref="ReplicatedException">There is no answer. A repeat within the retention is always harmless.</exception>
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>

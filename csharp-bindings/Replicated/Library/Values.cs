@@ -68,6 +68,17 @@ public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpa
         : this(Encoding.UTF8.GetBytes(text), retention)
     {
     }
+
+    /// <summary>
+    /// What the client has asked for, as in <see cref="ReplicatedExtensions.WriteIdempotentAsync"/>. Without
+    /// it the commands are compared, which is not exact.
+    /// </summary>
+    public ReadOnlyMemory<byte>? Request { get; init; }
+
+    /// <summary>Returns a key that shares no memory with the caller.</summary>
+    internal IdempotencyKey Copy() => Request is ReadOnlyMemory<byte> request
+        ? new(Bytes.ToArray(), Retention) { Request = request.ToArray() }
+        : new(Bytes.ToArray(), Retention);
 }
 
 /// <summary>How a command is written.</summary>

@@ -17,6 +17,20 @@ static class WebTests
     static readonly TimeSpan Hour = TimeSpan.FromHours(1);
 
     [Test]
+    static async Task TheBytesOfARequestDecideWhetherItIsARetry()
+    {
+        await using var set = await TestSet.StartAsync<Bank>(1, Log.Quiet());
+        byte[] body = [1, 2], other = [2, 1];
+        Equal(7, await set[0].WriteIdempotentAsync("a", body, Hour, new Deposit(7)));
+        Equal(7, await set[0].WriteIdempotentAsync("a", body, Hour, new Deposit(8)));
+        await Fails(Failure.OtherCommand, async () => await set[0].WriteIdempotentAsync("a", other, Hour, new Deposit(7)));
+        // An empty request is compared too, whereas a write without one has its command compared.
+        await Fails(Failure.OtherCommand, async () => await set[0].WriteIdempotentAsync("a", default, Hour, new Deposit(7)));
+        Equal(7, await set[0].WriteWithKeyAsync("a", Hour, new Deposit(7)));
+        Equal(7, await set[0].ReadAsync(bank => bank.Total));
+    }
+
+    [Test]
     static async Task AKeyIsAppliedOnceAndASubscriptionHasTheAnswers()
     {
         ReplicatedSettings settings = Log.Quiet();

@@ -17,6 +17,7 @@ use crate::node::replicated::{Key, Kind};
 use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
+pub use super::keys::with_request;
 pub use super::named::Named;
 pub use crate::node::replicated::{Objects, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};

@@ -55,9 +55,11 @@ pub enum WriteError {
         /// The client's next request needs a higher number than this.
         up_to: u64,
     },
-    /// The request number or idempotency key was already used for a different command, for instance because the client's counter was reset.
-    /// Nothing was executed.
-    #[error("the number or the key of the request was used for another command")]
+    /// The request number or idempotency key was already used for a different request, for instance because
+    /// the client's counter was reset. This call has executed nothing, but the first command stands.
+    #[error(
+        "the number or the key of the request was used for another command, and that first command stands"
+    )]
     OtherCommand,
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
     #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
@@ -69,8 +71,8 @@ pub enum WriteError {
          (see docs/RECOVERY.md#a-wrong-clock)"
     )]
     KeyExpired,
-    /// Some member runs a release that does not support idempotency keys, or its release is unknown because it has never been heard from.
-    /// Nothing was executed.
+    /// Some member runs a release that does not know this call with an idempotency key, or its release is
+    /// unknown because it has never been heard from. Nothing was executed.
     #[error(
         "idempotency keys need this release at every member: one has an earlier release, or has not been heard yet"
     )]

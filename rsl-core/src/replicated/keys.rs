@@ -30,24 +30,57 @@ fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteErro
     Ok(([words[0], words[1]].map(u64::from_le_bytes), retention))
 }
 
+/// Binds a key to the bytes of a client's request, as [`Replicated::write_idempotent`] does.
+#[must_use]
+pub fn with_request(key: Key, request: &[u8]) -> Key {
+    Key { request: Some(Sha256::digest(request).into()), ..key }
+}
+
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. The set remembers the key for
-    /// `retention` (at least one second), measured from the start of the first call. During that time, a retry at any member gets the
-    /// answer of the first call. Afterwards the key is treated as new. A retry must reach the log within that time, so `retention` has to
-    /// cover the timeouts of all attempts.
+    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes.
+    /// The set remembers the key for `retention` (at least one second), measured from the start of the first
+    /// call. During that time, a retry at any member gets the answer of the first call. Afterwards the key is
+    /// treated as new. A retry must reach the log within that time, so `retention` has to cover the timeouts
+    /// of all attempts.
     ///
-    /// All members must run this release or a later one. After the first such write, an earlier release cannot follow the set any more.
+    /// `request` is what the client has asked for, such as the method, path and body of an HTTP request. A
+    /// call is a retry exactly if it has the same key and the same `request`, byte for byte. The commands are
+    /// not compared, so each attempt may put a new random id into its command. Only the SHA-256 of `request`
+    /// is replicated, so it may have any length.
+    ///
+    /// All members must run release 1.3.0 or a later one. After the first such write, an earlier release
+    /// cannot follow the set any more.
     ///
     /// # Errors
     /// The errors of [`write_anywhere`](Self::write_anywhere), and these:
     ///
     /// | error | when |
     /// |---|---|
-    /// | [`WriteError::OtherCommand`] | the key belongs to another command |
+    /// | [`WriteError::OtherCommand`] | the key belongs to another request, whose command stands |
     /// | [`WriteError::KeysFull`] | the keys fill the [`key_memory`](super::Settings::key_memory) |
     /// | [`WriteError::AnswerLost`] | later answers have evicted the first answer |
     /// | [`WriteError::KeyExpired`] | the retention was over before the request got into the log |
     /// | [`WriteError::NoKeysYet`] | a member may run an earlier release |
+    pub async fn write_idempotent(
+        &self,
+        key: impl AsRef<[u8]>,
+        request: impl AsRef<[u8]>,
+        retention: Duration,
+        command: &A::Command,
+        timeout: Duration,
+    ) -> Result<A::Answer, WriteError> {
+        let key = with_request(self.key(key.as_ref(), retention)?, request.as_ref());
+        self.forward(Kind::Keyed(key), command, timeout).await
+    }
+
+    /// The earlier form of [`write_idempotent`](Self::write_idempotent), which needs only release 1.1.0 at
+    /// every member. It compares the commands, as [`write_once`](Self::write_once) does. So it can give the
+    /// first answer to another request, and it refuses a retry whose command has a new random id.
+    ///
+    /// Both calls share one table. If a key is used with both, their commands are compared.
+    ///
+    /// # Errors
+    /// Like `write_idempotent`.
     pub async fn write_with_key(
         &self,
         key: impl AsRef<[u8]>,

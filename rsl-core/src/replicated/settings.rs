@@ -250,7 +250,7 @@ impl Settings {
         self
     }
 
-    /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_with_key). The limit applies to the writes that this
+    /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_idempotent). The limit applies to the writes that this
     /// member submits. It allows one key per 256 bytes, and reserves half of the memory for stored answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {

@@ -1,6 +1,6 @@
 //! What `Replicated` puts into log entries and checkpoints beside the bytes of the application.
 
-use rsl_core::node::replicated::{Clients, Kind, RequestId, Rules, Time};
+use rsl_core::node::replicated::{Clients, Key, Kind, RequestId, Rules, Time};
 use rsl_core::storage::StoredPosition;
 use rsl_core::types::{CommandPosition, Decree};
 
@@ -35,10 +35,36 @@ fn requests_and_states_keep_their_bytes() {
     dump.check("service");
 }
 
+#[test]
+fn idempotency_keys_keep_their_bytes() {
+    let mut dump = Dump::default();
+    for (name, request) in [("write_with_key", None), ("write_idempotent", Some([0x99; 32]))] {
+        let key = Key { hash: [1, 2], retention: 4, memory: 5, turned_back: 6, request };
+        dump.add(&format!("request: {name}"), Kind::Keyed(key).bare(Some(Time(0x7171))));
+    }
+
+    let first = [&numbers(&[6, 2, 1, 2, 0x7175, 7, 3])[..], b"yes"].concat();
+    let second = numbers(&[3, 4, 0x7176, 8, u64::MAX]);
+    for (name, keys) in [
+        ("write_with_key", [b"RSLAPP05", &first[..], &second].concat()),
+        ("both calls", [b"RSLAPP07", &first[..], &[1], &[0x99; 32], &second, &[0]].concat()),
+    ] {
+        let bytes = [&keys[..], b"RSLAPP01", &numbers(&[0])].concat();
+        let (clients, time) = Clients::load(&mut &bytes[..]).unwrap();
+        let mut saved = Vec::new();
+        clients.save(time, &mut saved).unwrap();
+        assert_eq!(saved, bytes);
+        dump.add(&format!("checkpoint with keys of {name}"), saved);
+    }
+    dump.check("keys");
+}
+
+fn numbers(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
 /// Only executed requests fill the lists of clients, so these bytes follow docs/FORMATS.md.
 fn every_kind_of_client() -> Vec<u8> {
-    let numbers =
-        |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
     let forgotten = |client| [&[1][..], &numbers(&[3, 1, client, 9])].concat();
     let time = [b"RSLAPP03", &numbers(&[0x7171])[..], &[1], &forgotten(7)].concat();
     let remembered = [b"RSLAPP02", &numbers(&[2, 1, 2, 3])[..], b"yes", &numbers(&[4, 5, u64::MAX])].concat();

@@ -67,10 +67,14 @@ pub unsafe extern "C" fn rsl_replica_write(
     guard!(caught, [replica = borrow(replica), write = sized(write)] {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let bytes = unsafe { guard::items(write.bytes, write.len) }.map_err(|fail| fail.about("bytes"))?;
-        if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY) != 0 {
+        let has_key = write.flags & RSL_WRITE_KEY != 0;
+        let has_request = write.flags & RSL_WRITE_REQUEST != 0;
+        if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY | RSL_WRITE_REQUEST) != 0 {
             return Err(Fail::argument("flags: has an unknown one"));
-        } else if write.flags & RSL_WRITE_KEY != 0 && write.flags != RSL_WRITE_KEY {
+        } else if has_key && write.flags & (RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER) != 0 {
             return Err(Fail::argument("flags: a write with a key has no number, and works at any member"));
+        } else if has_request && !has_key {
+            return Err(Fail::argument("flags: RSL_WRITE_REQUEST needs RSL_WRITE_KEY"));
         }
         let done = Done::new(done, ctx)?;
         let (member, caller) = replica.running(Inside::State)?;
@@ -81,10 +85,16 @@ pub unsafe extern "C" fn rsl_replica_write(
         // Check for room in the queue before copying a long command. For a short command, the check would cost more than the copy.
         let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
         let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
-        if write.flags == RSL_WRITE_KEY {
+        if has_key {
             // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let key = unsafe { guard::items(write.key.bytes, write.key.len) }.map_err(|fail| fail.about("key"))?;
-            let key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
+            let mut key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
+            if has_request {
+                // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
+                let request = unsafe { guard::items(write.request.bytes, write.request.len) };
+                let request = request.map_err(|fail| fail.about("request"))?;
+                key = key.map(|key| bindings::with_request(key, request));
+            }
             let call = move || async move {
                 match (&command, key) {
                     (Ok(command), Ok(key)) => bindings::write_with_key(&member, key, command, timeout).await.into(),

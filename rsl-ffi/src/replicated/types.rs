@@ -24,7 +24,7 @@ pub const RSL_OUTCOME_BUSY: i32 = 3;
 /// command to be skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
 /// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a library release that does not
-/// support idempotency keys.
+/// support this kind of idempotency key.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -43,7 +43,8 @@ pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
-/// The request number or idempotency key was already used for a different command. Since ABI 1.15.
+/// The request number or idempotency key was already used for a different request, whose command stands.
+/// Since ABI 1.15.
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
 /// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
@@ -54,9 +55,13 @@ pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only the leader accepts the write, and the write has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
-/// Flag of a write: the command is applied only once for as long as the set retains its idempotency key. Do not combine it with
-/// other flags. Since ABI 1.16.
+/// Flag of a write: the command is applied only once for as long as the set retains its idempotency key.
+/// Combine it with RSL_WRITE_REQUEST, and with no other flag. Alone, it tells a repeat from another request
+/// by a comparison of the commands, which is not exact. Since ABI 1.16.
 pub const RSL_WRITE_KEY: u32 = 4;
+/// Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
+/// bytes as the first time. Every member needs release 1.3.0 from then on. Since ABI 1.20.
+pub const RSL_WRITE_REQUEST: u32 = 8;
 
 /// The library may verify a checkpoint by loading it into a temporary second state, which may share data with the first. If the application
 /// has no `snapshot` callback, no command is applied during the verification.
@@ -269,6 +274,9 @@ pub struct rsl_write {
     pub key: rsl_slice,
     /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI 1.16.
     pub retention_ms: u64,
+    /// With RSL_WRITE_REQUEST: what the client has asked for, such as the method, path and body of an HTTP
+    /// request. It may have any length, because only its SHA-256 is kept. Since ABI 1.20.
+    pub request: rsl_slice,
 }
 
 /// How a call has ended. None of the strings is ever NULL.

@@ -9,10 +9,10 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 19;
+    internal const uint AbiMajor = 1, AbiMinor = 20;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int Stale = 1, ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
-    internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4;
+    internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4, WriteRequest = 8;
 
     private const string Library = "rsl";
     private const StringMarshalling Utf8 = StringMarshalling.Utf8;
@@ -271,6 +271,7 @@ internal static unsafe partial class Native
         internal uint RequiredVersion;
         internal Slice Key;
         internal ulong RetentionMs;
+        internal Slice Request;
     }
 
     [StructLayout(LayoutKind.Sequential)]

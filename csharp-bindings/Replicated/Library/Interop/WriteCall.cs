@@ -43,7 +43,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         (call.replica, call.isSettled, call.isTaken, call.holders) = (replica, false, false, 2);
         call.began = replica.Meters?.TimesWrites == true ? Stopwatch.GetTimestamp() : 0;
         ValueTask<TAnswer> answer = new(call, call.source.Version);
-        call.Begin(replica, command, write, options.Key.GetValueOrDefault().Bytes.Span, token);
+        call.Begin(replica, command, write, options.Key.GetValueOrDefault(), token);
         return answer;
     }
 
@@ -99,7 +99,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         {
             Size = (uint)sizeof(Native.Write),
             Flags = (options.Id is null ? 0 : Native.WriteOnce) | (options.AtLeader ? Native.WriteAtLeader : 0)
-                | (options.Key is null ? 0 : Native.WriteKey),
+                | (options.Key is null ? 0 : Native.WriteKey) | (options.Key?.Request is null ? 0 : Native.WriteRequest),
             RetentionMs = (ulong)Math.Max(Math.Ceiling(options.Key?.Retention.TotalMilliseconds ?? 0), 0),
             Client = options.Id?.Client ?? 0,
             Number = options.Id?.Number ?? 0,
@@ -110,7 +110,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         };
     }
 
-    private void Begin(Replica at, TCommand command, Native.Write write, ReadOnlySpan<byte> key, CancellationToken token)
+    private void Begin(Replica at, TCommand command, Native.Write write, in IdempotencyKey key, CancellationToken token)
     {
         ArrayBufferWriter<byte> buffer = Marshalling.RentBuffer();
         nint context = 0;
@@ -125,9 +125,11 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
             registration = token.UnsafeRegister(
                 static (call, token) => ((WriteCall<TCommand, TAnswer>)call!).Settle(default, new WriteCanceledException(false, token)), this);
             context = Marshalling.Keep(this);
-            fixed (byte* bytes = buffer.WrittenSpan, keyBytes = key)
+            ReadOnlySpan<byte> request = key.Request.GetValueOrDefault().Span;
+            fixed (byte* bytes = buffer.WrittenSpan, keyBytes = key.Bytes.Span, requestBytes = request)
             {
-                write.Key = new() { Bytes = keyBytes, Length = (nuint)key.Length };
+                write.Key = new() { Bytes = keyBytes, Length = (nuint)key.Bytes.Length };
+                write.Request = new() { Bytes = requestBytes, Length = (nuint)request.Length };
                 write.Bytes = bytes;
                 write.Length = (nuint)buffer.WrittenCount;
                 Errors.Check(Native.rsl_replica_write(handle, in write, DoneCallback, context));
@@ -199,7 +201,7 @@ file static class Later
     internal static async Task<TAnswer> Write<TCommand, TAnswer>(
         Task start, Replica replica, TCommand command, WriteOptions options, CancellationToken token)
     {
-        options = options with { Key = options.Key is IdempotencyKey key ? key with { Bytes = key.Bytes.ToArray() } : null };
+        options = options with { Key = options.Key?.Copy() };
         (TimeSpan timeout, long begun) = (options.Timeout ?? TimeSpan.FromSeconds(30), System.Diagnostics.Stopwatch.GetTimestamp());
         // WaitAsync refuses a longer time.
         TimeSpan longest = TimeSpan.FromMilliseconds(uint.MaxValue - 1L);

@@ -2,6 +2,7 @@
 
 using System.Net.ServerSentEvents;
 using System.Runtime.CompilerServices;
+using System.Text.Json;
 using Microsoft.AspNetCore.Mvc;
 using Rsl;
 
@@ -19,15 +20,12 @@ app.UseExceptionHandler(new ExceptionHandlerOptions
     ExceptionHandler = _ => Task.CompletedTask,
 });
 app.MapReplicated();
-
 app.MapGet("/keys/{key}", async (string key, CancellationToken token) =>
     await store.ReadAsync(state => state.Get(key), token) is string value ? Results.Text(value) : Results.NotFound());
-
 app.MapPut("/keys/{key}", async (string key, Stream body, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
-    await Write(new(key, await new StreamReader(body).ReadToEndAsync(token)), once, token) ? Results.NoContent() : Results.Created());
-
+    await Write(key, await new StreamReader(body).ReadToEndAsync(token), once, token) ? Results.NoContent() : Results.Created());
 app.MapDelete("/keys/{key}", async (string key, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
-    await Write(new(key, null), once, token) ? Results.NoContent() : Results.NotFound());
+    await Write(key, null, once, token) ? Results.NoContent() : Results.NotFound());
 
 // A client that reconnects, to any member, continues after its last event. If that is too old, it gets the whole state first.
 app.MapGet("/changes", ([FromHeader(Name = "Last-Event-ID")] Position? last, HttpResponse response, CancellationToken token) =>
@@ -47,8 +45,10 @@ async IAsyncEnumerable<SseItem<object?>> Changes(Position? last, HttpResponse re
     }
 }
 
-ValueTask<bool> Write(Change change, string? once, CancellationToken token) =>
-    once is null ? store.WriteAsync(change, token) : store.WriteWithKeyAsync(once, TimeSpan.FromHours(1), change, token);
+// A retry has the same path and body. Unlike the command, these stay the same in a later build.
+ValueTask<bool> Write(string key, string? body, string? once, CancellationToken token) => once is null
+    ? store.WriteAsync(new Change(key, body), token)
+    : store.WriteIdempotentAsync(once, JsonSerializer.SerializeToUtf8Bytes(new[] { key, body }), TimeSpan.FromHours(1), new Change(key, body), token);
 
 /// <summary>Sets a key, or removes it if the value is null.</summary>
 sealed record Change(string Key, string? Value);

@@ -151,7 +151,9 @@ fn replicated() -> Result<Seeds> {
     let with_time = [b"RSLAPP03", &numbers(&[7])[..], &[1], &forgotten, &with_forgotten].concat();
     let head = [b"RSLNOTE1", &numbers(&[1, 1, 5, 7])[..], &2_u32.to_le_bytes()].concat();
     let notes = [head, with_time.clone(), answers].join(&NOTE_SEPARATOR);
-    let mut seeds = vec![plain, with_forgotten, with_time];
+    let key = numbers(&[0, 1, 1, 2, 9, 7, u64::MAX]);
+    let with_key = [b"RSLAPP07", &key[..], &[1], &[9; 32], &plain].concat();
+    let mut seeds = vec![plain, with_forgotten, with_time, with_key];
     seeds.iter().try_for_each(|seed| Clients::load(&mut &seed[..]).map(drop))?;
     seeds.push(notes);
     let id = RequestId { client: 1, number: 2 };

@@ -9,8 +9,8 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
 use super::Fingerprint;
-use super::keys::Keys;
-use super::request::{Key, RequestId, Time};
+use super::keys::{Keys, read_request_hash};
+use super::request::{Key, RequestHash, RequestId, Time};
 
 /// The maximum number of remembered clients. The client that has been silent longest is forgotten first.
 pub(super) const MAX_CLIENTS: usize = 10_000;
@@ -22,6 +22,8 @@ const MAX_FORGOTTEN: usize = 1_000_000;
 const UNKNOWN_ANSWER: u64 = u64::MAX;
 /// This value in the length field marks the record of an idempotency key in a store's metadata.
 const KEY_RECORD: u64 = u64::MAX - 1;
+/// Replaces `KEY_RECORD` if a [`RequestHash`] follows.
+const KEY_WITH_REQUEST_RECORD: u64 = u64::MAX - 2;
 
 /// The first bytes of a checkpoint if no client has been evicted. Every release can read this format.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
@@ -33,6 +35,8 @@ const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
 /// Begins the checkpoint section with the idempotency keys, if the set has ever had such a key. This section precedes the time and the
 /// clients.
 const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
+/// Replaces `MAGIC_KEYS` if any key has ever had a [`RequestHash`].
+const MAGIC_KEYS_WITH_REQUESTS: &[u8; 8] = b"RSLAPP07";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
@@ -166,7 +170,10 @@ impl Clients {
         let (client, number, length) =
             (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
         if length == KEY_RECORD {
-            return self.read_key([client, number], from);
+            return self.read_key([client, number], None, from);
+        } else if length == KEY_WITH_REQUEST_RECORD {
+            let request = read_request_hash(from)?;
+            return self.read_key([client, number], Some(request), from);
         }
         // A stored answer may exceed `MAX_ANSWER_BYTES`. Keeping one byte more than that limit is enough to detect such an answer.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
@@ -179,13 +186,19 @@ impl Clients {
         Ok(())
     }
 
-    /// Reads an idempotency key and its answer, as written by [`write_key`]. The caller has already read the key's `hash`.
-    fn read_key(&mut self, hash: [u64; 2], from: &mut dyn Read) -> io::Result<()> {
+    /// Reads the rest of what [`write_key`] has written, after the two hashes.
+    fn read_key(
+        &mut self,
+        hash: [u64; 2],
+        request: Option<RequestHash>,
+        from: &mut dyn Read,
+    ) -> io::Result<()> {
         let mut numbers = [0; 5];
         from.read_u64_into::<LE>(&mut numbers)?;
         let [retention, memory, fingerprint, time, length] = numbers;
         let turned_back = self.keys.turned_back();
-        let (key, time) = ((Key { hash, retention, memory, turned_back }, fingerprint.into()), Time(time));
+        let key = (Key { hash, retention, memory, turned_back, request }, fingerprint.into());
+        let time = Time(time);
         let answer = read_bytes(length, u64::MAX, from)?;
         if self.keys.find(key, time, time).is_some() {
             return Err(io::Error::other("the note of an idempotency key does not fit the earlier ones"));
@@ -247,7 +260,7 @@ impl Clients {
     /// Writes the table of clients, the idempotency keys and `time`. In a checkpoint, they precede the application's state.
     pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_on() {
-            into.write_all(MAGIC_KEYS)?;
+            into.write_all(if self.keys.has_requests() { MAGIC_KEYS_WITH_REQUESTS } else { MAGIC_KEYS })?;
             self.keys.save(into)?;
         }
         if time != Time::default() || self.earlier.is_some() {
@@ -281,8 +294,8 @@ impl Clients {
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
         from.read_exact(&mut magic)?;
-        if magic == *MAGIC_KEYS {
-            clients.keys = Keys::load(from)?;
+        if magic == *MAGIC_KEYS || magic == *MAGIC_KEYS_WITH_REQUESTS {
+            clients.keys = Keys::load(from, magic == *MAGIC_KEYS_WITH_REQUESTS)?;
             from.read_exact(&mut magic)?;
         }
         if magic == *MAGIC_TIME {
@@ -323,13 +336,17 @@ pub(super) fn write_records(
 
 /// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the key's request.
 pub(super) fn write_key(
-    (Key { hash: [first, second], retention, memory, .. }, fingerprint): (Key, u64),
+    (Key { hash: [first, second], retention, memory, request, .. }, fingerprint): (Key, u64),
     time: Time,
     answer: Option<&[u8]>,
     into: &mut dyn Write,
 ) -> io::Result<()> {
-    let numbers = [first, second, KEY_RECORD, retention, memory, fingerprint, time.0];
-    into.write_all(numbers.map(u64::to_le_bytes).as_flattened())?;
+    let marker = if request.is_some() { KEY_WITH_REQUEST_RECORD } else { KEY_RECORD };
+    into.write_all([first, second, marker].map(u64::to_le_bytes).as_flattened())?;
+    if let Some(request) = request {
+        into.write_all(&request)?;
+    }
+    into.write_all([retention, memory, fingerprint, time.0].map(u64::to_le_bytes).as_flattened())?;
     write_bytes(answer, into)
 }
 
@@ -443,6 +460,31 @@ mod tests {
         clients.set_fingerprint(7, Some(9.into()));
         let records = [2, 7, 3, 8, 9, 7, 3, 3].map(u64::to_le_bytes);
         assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
+    }
+
+    /// A key without the hash of a request has the bytes of release 1.2.0 [V7-62].
+    #[test]
+    fn the_notes_of_keys_keep_their_bytes() {
+        let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+        for (request, start, magic) in [
+            (None, numbers(&[1, 2, u64::MAX - 1]), b"RSLAPP05"),
+            (Some([9; 32]), [numbers(&[1, 2, u64::MAX - 2]), vec![9; 32]].concat(), b"RSLAPP07"),
+        ] {
+            let key = Key { hash: [1, 2], retention: 4, memory: 512, turned_back: 0, request };
+            let mut note = Vec::new();
+            write_key((key, 7), Time(6), Some(b"yes"), &mut note).unwrap();
+            assert_eq!(note, [&start[..], &numbers(&[4, 512, 7, 6, 3]), b"yes"].concat());
+
+            let mut applied = Clients::default();
+            applied.keys.remember((key, 7.into()), Time(6), Some(b"yes"));
+            let mut read = Clients::default();
+            read.read_record(&mut &note[..]).unwrap();
+            assert_eq!(read, applied);
+            assert!(saved(&read).starts_with(magic));
+            for length in 0..note.len() {
+                Clients::default().read_record(&mut &note[..length]).unwrap_err();
+            }
+        }
     }
 
     /// The oldest answers are dropped first. Their requests remain known.

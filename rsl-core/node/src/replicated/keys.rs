@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+use rsl_core_protocol::wire::Announcement;
 
 use super::clients::{read_bytes, write_bytes};
-use super::request::{Key, Time};
+use super::request::{Key, RequestHash, Time};
 use super::{Fingerprint, NoAnswer};
 
 /// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved for the answers.
@@ -21,6 +22,11 @@ type Hash = [u64; 2];
 type Expiry = (u64, Hash);
 
 impl Key {
+    /// The feature that a member needs to read a request with this key.
+    pub(super) const fn feature(&self) -> u64 {
+        if self.request.is_some() { Announcement::REQUEST_HASHES } else { Announcement::KEYS }
+    }
+
     /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the request's timestamp, `latest` is the
     /// latest plausible time, and `of_set` is the time of the set. The request counts as written at `latest`.
     ///
@@ -36,10 +42,30 @@ impl Key {
     }
 }
 
+/// What the table keeps of the first request under a key.
+#[derive(Debug, PartialEq, Eq)]
+struct FirstUse {
+    /// When the key expires.
+    until: u64,
+    command: Fingerprint,
+    /// It is boxed, so that the keys without one take less memory.
+    request: Option<Box<RequestHash>>,
+}
+
+impl FirstUse {
+    /// Whether a later use of the key is another request. The commands count only if a hash is missing,
+    /// because a true retry may have another command, for instance with a new random id.
+    fn contradicts(&self, request: Option<RequestHash>, command: Fingerprint) -> bool {
+        match (self.request.as_deref(), request) {
+            (Some(first), Some(later)) => *first != later,
+            _ => self.command.contradicts(command),
+        }
+    }
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
-    /// When each idempotency key expires, and the fingerprint of its command.
-    known: BTreeMap<Hash, (u64, Fingerprint)>,
+    known: BTreeMap<Hash, FirstUse>,
     /// The keys that have a stored answer, ordered by expiry. All other keys of `known` are in `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
@@ -50,11 +76,23 @@ pub(super) struct Keys {
     /// True once the set has applied a request with an idempotency key. From then on, a member with an earlier release cannot apply the
     /// set's log.
     is_on: bool,
+    /// True once the set has applied a request with a [`RequestHash`]. Until then, the table is saved in the
+    /// format that release 1.2.0 reads.
+    has_requests: bool,
 }
 
 impl Keys {
     pub(super) const fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    pub(super) const fn has_requests(&self) -> bool {
+        self.has_requests
+    }
+
+    /// Whether the set has applied a request that needs the [feature](Key::feature) of this key.
+    pub(super) const fn uses_feature_of(&self, key: &Key) -> bool {
+        if key.request.is_some() { self.has_requests } else { self.is_on }
     }
 
     pub(super) const fn turned_back(&self) -> u64 {
@@ -81,10 +119,10 @@ impl Keys {
         time: Time,
     ) -> Option<Result<&[u8], NoAnswer>> {
         let (now, written) = (self.clock(time), written.0.saturating_add(key.turned_back));
-        match self.known.get(&key.hash).filter(|(until, _)| now < *until) {
-            Some((_, first)) if first.contradicts(fingerprint) => Some(Err(NoAnswer::OtherCommand)),
-            Some((until, _)) => {
-                Some(self.answered.get(&(*until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
+        match self.known.get(&key.hash).filter(|first| now < first.until) {
+            Some(first) if first.contradicts(key.request, fingerprint) => Some(Err(NoAnswer::OtherCommand)),
+            Some(first) => {
+                Some(self.answered.get(&(first.until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
             }
             // An earlier copy of the request may have been applied, and its key may have expired since.
             None if written.saturating_add(key.retention) <= now => Some(Err(NoAnswer::KeyExpired)),
@@ -120,7 +158,9 @@ impl Keys {
         }
         let room = key.memory / 2;
         let answer = answer.filter(|answer| answer.len() as u64 <= room).map(Box::from);
-        self.insert((now.saturating_add(key.retention), key.hash), fingerprint, answer);
+        let until = now.saturating_add(key.retention);
+        let request = key.request.map(Box::new);
+        self.insert(key.hash, FirstUse { until, command: fingerprint, request }, answer);
         while self.answer_bytes > room
             && let Some((expiry, answer)) = self.answered.pop_first()
         {
@@ -129,14 +169,11 @@ impl Keys {
         }
     }
 
-    fn insert(
-        &mut self,
-        expiry @ (until, hash): Expiry,
-        fingerprint: Fingerprint,
-        answer: Option<Box<[u8]>>,
-    ) {
+    fn insert(&mut self, hash: Hash, first: FirstUse, answer: Option<Box<[u8]>>) {
+        let expiry = (first.until, hash);
         self.is_on = true;
-        self.known.insert(hash, (until, fingerprint));
+        self.has_requests |= first.request.is_some();
+        self.known.insert(hash, first);
         match answer {
             Some(answer) => {
                 self.answer_bytes += answer.len() as u64;
@@ -149,16 +186,22 @@ impl Keys {
     pub(super) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         into.write_u64::<LE>(self.ahead)?;
         into.write_u64::<LE>(self.known.len() as u64)?;
-        self.known.iter().try_for_each(|(hash, (until, fingerprint))| {
-            into.write_all(
-                [hash[0], hash[1], *until, fingerprint.stored].map(u64::to_le_bytes).as_flattened(),
-            )?;
-            write_bytes(self.answered.get(&(*until, *hash)).map(|answer| &**answer), into)
-        })
+        for (hash, first) in &self.known {
+            let numbers = [hash[0], hash[1], first.until, first.command.stored];
+            into.write_all(numbers.map(u64::to_le_bytes).as_flattened())?;
+            write_bytes(self.answered.get(&(first.until, *hash)).map(|answer| &**answer), into)?;
+            if self.has_requests {
+                into.write_u8(first.request.is_some().into())?;
+            }
+            if let Some(request) = first.request.as_deref() {
+                into.write_all(request)?;
+            }
+        }
+        Ok(())
     }
 
-    pub(super) fn load(from: &mut dyn Read) -> io::Result<Keys> {
-        let mut keys = Keys { ahead: from.read_u64::<LE>()?, is_on: true, ..Keys::default() };
+    pub(super) fn load(from: &mut dyn Read, has_requests: bool) -> io::Result<Keys> {
+        let mut keys = Keys { ahead: from.read_u64::<LE>()?, is_on: true, has_requests, ..Keys::default() };
         for _ in 0..from.read_u64::<LE>()? {
             let mut numbers = [0; 5];
             from.read_u64_into::<LE>(&mut numbers)?;
@@ -167,10 +210,18 @@ impl Keys {
                 return Err(io::Error::other("the idempotency keys are not in order"));
             }
             let answer = read_bytes(length, u64::MAX, from)?.map(Vec::into_boxed_slice);
-            keys.insert((until, [first, second]), fingerprint.into(), answer);
+            let has_request = has_requests && from.read_u8()? != 0;
+            let request = if has_request { Some(Box::new(read_request_hash(from)?)) } else { None };
+            keys.insert([first, second], FirstUse { until, command: fingerprint.into(), request }, answer);
         }
         Ok(keys)
     }
+}
+
+pub(super) fn read_request_hash(from: &mut dyn Read) -> io::Result<RequestHash> {
+    let mut hash = RequestHash::default();
+    from.read_exact(&mut hash)?;
+    Ok(hash)
 }
 
 #[cfg(test)]
@@ -179,7 +230,10 @@ mod tests {
 
     /// A key with a retention of 10 microseconds, in a table for two keys.
     fn key(number: u64) -> (Key, Fingerprint) {
-        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0 }, 7.into())
+        (
+            Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0, request: None },
+            7.into(),
+        )
     }
 
     /// [V7-62]
@@ -201,6 +255,45 @@ mod tests {
         }
         keys.remember(key(1), Time(115), Some(b"again"));
         assert_eq!((keys.known.len(), keys.unanswered.len(), keys.answer_bytes), (1, 0, 5));
+    }
+
+    /// [V7-62]
+    #[test]
+    fn the_commands_count_only_if_a_request_has_no_hash() {
+        let with = |request: Option<u8>| Key { request: request.map(|byte| [byte; 32]), ..key(1).0 };
+        // Whether the later request is a repeat if it has the same command, and if it has another one.
+        for (first, later, is_repeat) in [
+            (Some(1), Some(1), [true, true]),
+            (Some(1), Some(2), [false, false]),
+            (Some(1), None, [true, false]),
+            (None, Some(1), [true, false]),
+        ] {
+            let mut keys = Keys::default();
+            keys.remember((with(first), 7.into()), Time(1), Some(b"one"));
+            let found = [7, 8].map(|command| keys.find((with(later), command.into()), Time(2), Time(2)));
+            let due =
+                is_repeat.map(|is| Some(if is { Ok(&b"one"[..]) } else { Err(NoAnswer::OtherCommand) }));
+            assert_eq!(found, due, "{first:?}, then {later:?}");
+        }
+    }
+
+    /// Otherwise a new member that was never heard would hold the call back again after a quiet hour.
+    #[test]
+    fn request_hashes_stay_in_use_when_the_last_one_has_expired() {
+        let hashed = Key { request: Some([9; 32]), ..key(2).0 };
+        let mut keys = Keys::default();
+        keys.remember(key(1), Time(1), None);
+        assert!(keys.uses_feature_of(&key(1).0) && !keys.uses_feature_of(&hashed));
+        for (request, time) in [((hashed, 7.into()), 2), (key(3), 100)] {
+            keys.remember(request, Time(time), Some(b"yes"));
+            assert!(keys.uses_feature_of(&hashed));
+            let mut saved = Vec::new();
+            keys.save(&mut saved).unwrap();
+            assert_eq!(Keys::load(&mut &saved[..], true).unwrap(), keys);
+            for length in 0..saved.len() {
+                Keys::load(&mut &saved[..length], true).unwrap_err();
+            }
+        }
     }
 
     /// The right time is 1000, and the request has the time of a slow clock [V7-62].
@@ -244,9 +337,9 @@ mod tests {
             [&numbers(&[0, 2, 1, 0, 12, 7, 3])[..], b"one", &numbers(&[2, 0, 11, 7, u64::MAX])].concat();
         let mut saved = Vec::new();
         keys.save(&mut saved).unwrap();
-        assert_eq!((&saved, Keys::load(&mut &bytes[..]).unwrap()), (&bytes, keys));
+        assert_eq!((&saved, Keys::load(&mut &bytes[..], false).unwrap()), (&bytes, keys));
         for length in 0..bytes.len() {
-            Keys::load(&mut &bytes[..length]).unwrap_err();
+            Keys::load(&mut &bytes[..length], false).unwrap_err();
         }
     }
 }

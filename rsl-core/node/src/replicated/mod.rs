@@ -53,7 +53,7 @@ pub use machine::{Core, Create, DueDigest, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};
-pub use request::{BadRequest, Key, Kind, Request, RequestId, TIMEKEEPING, Time};
+pub use request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, TIMEKEEPING, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;
 pub use rules::saved_by;
 pub use rules::{Rules, load_head};

@@ -18,6 +18,7 @@ const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
+const KEYED_WITH_REQUEST: u8 = 8;
 /// A request of kind `ALARM` that holds one of these markers instead of a command asks the members to compute a digest. An earlier release
 /// ignores the marker.
 const CHECK: &[u8] = b"RSLCHECK";
@@ -45,6 +46,10 @@ pub struct RequestId {
     pub number: u64,
 }
 
+/// The SHA-256 of the bytes that the caller of `write_idempotent` has passed as its client's request. It is
+/// kept whole, because a client that found a collision would get one request's answer for another.
+pub type RequestHash = [u8; 32];
+
 /// The idempotency key of a request. The request also carries the retention period and the memory limit, so all members treat the key alike
 /// even if their settings differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +63,8 @@ pub struct Key {
     /// An offset in microseconds that converts the request's timestamp to the clock of the key table, to compute the request's age. The
     /// submitter estimates it. It is nonzero after an operator has set the time back, and while timestamps come from a slow clock.
     pub turned_back: u64,
+    /// What a repeat must match. `None` for `write_with_key`, which compares the commands instead.
+    pub request: Option<RequestHash>,
 }
 
 /// A timestamp in the log, in microseconds since 1970.
@@ -181,7 +188,8 @@ impl Kind {
             Kind::Command => (COMMAND, None),
             Kind::Numbered(id) => (NUMBERED, Some(id)),
             Kind::Checked(id) => (CHECKED, Some(id)),
-            Kind::Keyed(_) => (KEYED, None),
+            Kind::Keyed(Key { request: None, .. }) => (KEYED, None),
+            Kind::Keyed(Key { request: Some(_), .. }) => (KEYED_WITH_REQUEST, None),
             Kind::Checkpoint => (CHECKPOINT, None),
             Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) | Kind::Digest(_) | Kind::Readable(_) => {
                 (ALARM, None)
@@ -196,9 +204,13 @@ impl Kind {
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
             Kind::Version(version) => into.put_u64_le(version.into()),
-            Kind::Keyed(Key { hash: [first, second], retention, memory, turned_back }) => {
-                let numbers = [first, second, retention, memory, turned_back];
-                numbers.into_iter().for_each(|number| into.put_u64_le(number));
+            Kind::Keyed(Key { hash: [first, second], retention, memory, turned_back, request }) => {
+                for number in [first, second, retention, memory, turned_back] {
+                    into.put_u64_le(number);
+                }
+                if let Some(request) = request {
+                    into.put_slice(&request);
+                }
             }
             Kind::Skip(at) => {
                 into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
@@ -268,26 +280,31 @@ pub struct Request<'a> {
     pub command: &'a [u8],
 }
 
+/// Removes the next field from the bytes of a request.
+#[inline]
+fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadRequest> {
+    let (field, rest) = bytes.split_first_chunk().ok_or(BadRequest::Short)?;
+    *bytes = rest;
+    Ok(*field)
+}
+
 impl Request<'_> {
     /// Parses a request from arbitrary bytes.
     #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
         let (kind, mut rest) = bytes.split_first().ok_or(BadRequest::Short)?;
-        let mut number = || {
-            let number;
-            (number, rest) = rest.split_first_chunk().ok_or(BadRequest::Short)?;
-            Ok(u64::from_le_bytes(*number))
-        };
+        let mut number = || take(&mut rest).map(u64::from_le_bytes);
         let time = if kind & TIMED == 0 { None } else { Some(Time(number()?)) };
         let kind = match kind & !TIMED {
             COMMAND => Kind::Command,
             NUMBERED => Kind::Numbered(RequestId { client: number()?, number: number()? }),
             CHECKED => Kind::Checked(RequestId { client: number()?, number: number()? }),
-            KEYED => Kind::Keyed(Key {
+            kind @ (KEYED | KEYED_WITH_REQUEST) => Kind::Keyed(Key {
                 hash: [number()?, number()?],
                 retention: number()?,
                 memory: number()?,
                 turned_back: number()?,
+                request: if kind == KEYED { None } else { Some(take(&mut rest)?) },
             }),
             CHECKPOINT => Kind::Checkpoint,
             ALARM => Kind::Alarm,
@@ -325,6 +342,7 @@ mod tests {
     #[test]
     fn requests_keep_their_bytes() {
         let id = RequestId { client: 1, number: 2 };
+        let key = Key { hash: [1, 2], retention: 4, memory: 5, turned_back: 6, request: None };
         for (kind, time, bytes) in [
             (Kind::Command, None, &b"\x00x"[..]),
             (Kind::Numbered(id), None, b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0x"),
@@ -332,9 +350,15 @@ mod tests {
             (Kind::Version(7), None, b"\x05\x07\0\0\0\0\0\0\0x"),
             (Kind::ResetTime, Some(Time(3)), b"\x86\x03\0\0\0\0\0\0\0x"),
             (
-                Kind::Keyed(Key { hash: [1, 2], retention: 4, memory: 5, turned_back: 6 }),
+                Kind::Keyed(key),
                 Some(Time(3)),
                 &[b"\x87", [3, 1, 2, 4, 5, 6].map(u64::to_le_bytes).as_flattened(), b"x"].concat()[..],
+            ),
+            (
+                Kind::Keyed(Key { request: Some([9; 32]), ..key }),
+                Some(Time(3)),
+                &[b"\x88", [3, 1, 2, 4, 5, 6].map(u64::to_le_bytes).as_flattened(), &[9; 32], b"x"].concat()
+                    [..],
             ),
             (Kind::Alarm, Some(Time(3)), b"\x83\x03\0\0\0\0\0\0\0x"),
             (

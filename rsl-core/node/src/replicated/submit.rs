@@ -41,7 +41,7 @@ pub enum TooEarly {
     Clocks,
     /// The command has an idempotency key, and some member may run a release that does not support such keys.
     Keys {
-        /// True if waiting may help, because no member is known to lack support for idempotency keys.
+        /// True if waiting may help, because no member is known to lack that support.
         may_come: bool,
     },
 }
@@ -101,17 +101,20 @@ impl<A: Application> Core<A> {
         service: &ServiceState,
         clocks: impl FnOnce() -> (Time, Instant),
     ) -> Result<(Kind, Option<Time>), TooEarly> {
-        let (version, has_key) = (self.version(), matches!(kind, Kind::Keyed(_)));
+        let version = self.version();
         if needs > version {
             return Err(TooEarly::Version {
                 version,
                 may_rise: needs <= self.traits.version
                     && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
             });
-        } else if has_key && !service.knows_keys.load(Ordering::Acquire) && !self.clients().keys.is_on() {
-            // The first idempotency key in the log enables such keys for the whole set, and stops any member whose release does not support
-            // them [V7-62].
-            return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
+        } else if let Kind::Keyed(key) = &kind
+            && service.common_features.load(Ordering::Acquire) & key.feature() == 0
+            && !self.clients().keys.uses_feature_of(key)
+        {
+            // The first such key in the log would stop any member whose release cannot read it [V7-62].
+            let may_come = service.missing_features.load(Ordering::Acquire) & key.feature() == 0;
+            return Err(TooEarly::Keys { may_come });
         } else if self.admits_as_it_is(needs, kind) {
             return Ok((kind, None));
         }
@@ -129,7 +132,7 @@ impl<A: Application> Core<A> {
 
     /// Creates the idempotency key for a request that is about to be submitted.
     pub fn key(&self, hash: [u64; 2], retention: u64, memory: u64) -> Key {
-        Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
+        Key { hash, retention, memory, turned_back: self.clients().keys.turned_back(), request: None }
     }
 
     /// The fingerprint that distinguishes a repeat of this command from a different command.
@@ -255,6 +258,7 @@ mod tests {
     use super::*;
     use crate::replicated::{Batch, Snapshot, Store, Traits};
     use crate::shared::{MajorityClock, Offset};
+    use crate::wire::Announcement;
 
     /// An application that never gets a command.
     struct Idle;
@@ -280,7 +284,7 @@ mod tests {
         const MINUTE: u64 = 60_000_000;
         let (slow, right, now) = (Time(10 * MINUTE), Time(70 * MINUTE), Instant(0));
         let service = ServiceState::default();
-        service.knows_keys.store(true, Ordering::Release);
+        service.common_features.store(Announcement::KEYS, Ordering::Release);
         let clock = MajorityClock::among(vec![Offset::of(slow, now)], 1, 2).unwrap();
         *service.clock.lock() = Some(clock.with_latest(Some(Offset::of(right, now))));
         let core = Core::new(Idle, None, 0);
@@ -289,6 +293,29 @@ mod tests {
             core.admit((0, Kind::Keyed(key)), &service, || (right, now)),
             Ok((Kind::Keyed(Key { retention: 61 * MINUTE, ..key }), Some(slow)))
         );
+    }
+
+    /// [V7-62]
+    #[test]
+    fn a_request_hash_is_held_back_beside_a_member_that_knows_only_keys() {
+        let service = ServiceState::default();
+        let clocks = || (Time(1), Instant(0));
+        let offset = Offset::of(Time(1), Instant(0));
+        let clock = MajorityClock::among(vec![offset], 1, 2).unwrap();
+        *service.clock.lock() = Some(clock.with_latest(Some(offset)));
+        let core = Core::new(Idle, None, 0);
+        let plain = core.key([1, 2], 10, 1 << 20);
+        let hashed = Key { request: Some([9; 32]), ..plain };
+        let refusal = |key| core.admit((0, Kind::Keyed(key)), &service, clocks).err();
+        assert_eq!(refusal(hashed), Some(TooEarly::Keys { may_come: true }));
+        for (features, due) in [
+            (Announcement::KEYS, Some(TooEarly::Keys { may_come: false })),
+            (Announcement::KEYS | Announcement::REQUEST_HASHES, None),
+        ] {
+            service.common_features.store(features, Ordering::Release);
+            service.missing_features.store(!features, Ordering::Release);
+            assert_eq!([plain, hashed].map(refusal), [None, due]);
+        }
     }
 
     #[test]

@@ -150,10 +150,10 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version of the service among the other members that this replica is connected to.
     pub(crate) lowest_version: Mutex<Option<u32>>,
-    /// True if all members are known to support idempotency keys.
-    pub(crate) knows_keys: AtomicBool,
-    /// True if some member is known not to support idempotency keys.
-    pub(crate) lacks_keys: AtomicBool,
+    /// The feature bits that all members are known to have.
+    pub(crate) common_features: AtomicU64,
+    /// The feature bits that some member is known to lack.
+    pub(crate) missing_features: AtomicU64,
     /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a checkpoint needs a digest.
     pub(crate) has_news: AtomicBool,
     /// True if this member, while it is primary, may leave the computation of digests to the secondaries [V7-65].

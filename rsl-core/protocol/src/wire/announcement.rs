@@ -116,6 +116,8 @@ impl Announcement {
     pub const KEYS: u64 = 64;
     /// The feature bit of replicas whose `Replicated` understands command positions that also say which set's history they belong to.
     pub const NAMED_POSITIONS: u64 = 128;
+    /// The feature bit of replicas whose `Replicated` reads idempotency keys with the hash of a request.
+    pub const REQUEST_HASHES: u64 = 256;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]

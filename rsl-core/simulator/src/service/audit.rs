@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use rsl_core_node::replicated::{Done, KEY_COST, Key, Kind, NoAnswer, Position, Request, RequestId, Time};
+use rsl_core_node::replicated::{
+    Done, KEY_COST, Key, Kind, NoAnswer, Position, Request, RequestHash, RequestId, Time,
+};
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::{Vote, checksum};
 
@@ -27,8 +29,17 @@ pub(super) struct Audit {
     times: BTreeMap<Decree, (Time, u32)>,
     /// By how many microseconds the time has gone back in each decree that has reset it.
     resets: BTreeMap<Decree, u64>,
-    /// For each use of a key: the end of its retention on a clock without resets, its answer and its fingerprint.
-    keys: BTreeMap<(u64, Position), (u64, Vec<u8>, u64)>,
+    keys: BTreeMap<(u64, Position), KeyUse>,
+}
+
+/// A request that was applied under a key.
+#[derive(Clone, Debug)]
+struct KeyUse {
+    /// The end of its retention, on a clock without resets.
+    until: u64,
+    answer: Vec<u8>,
+    fingerprint: u64,
+    request: Option<RequestHash>,
 }
 
 impl Audit {
@@ -145,11 +156,15 @@ impl Audit {
         let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();
         let kept = |key: u64| {
             let last = self.keys.range((key, Position::default())..(key, at)).next_back();
-            last.map(|(_, last)| last).filter(|(until, ..)| now < *until)
+            last.map(|(_, last)| last).filter(|last| now < last.until)
         };
         let is_old = request.time.unwrap_or_default().0 + key.turned_back + key.retention <= now;
+        let is_repeat_of = |first: &KeyUse| match first.request.zip(key.request) {
+            Some((first, later)) => first == later,
+            None => first.fingerprint == fingerprint,
+        };
         let due = match kept(key.hash[0]) {
-            Some((_, answer, first)) if *first == fingerprint => Some(Ok(answer.clone())),
+            Some(first) if is_repeat_of(first) => Some(Ok(first.answer.clone())),
             Some(_) => Some(Err(NoAnswer::OtherCommand)),
             None if is_old => Some(Err(NoAnswer::KeyExpired)),
             None => ((0..KEYS).filter_map(kept).count() as u64 >= key.memory / KEY_COST)
@@ -171,11 +186,12 @@ impl Audit {
         }
         match (due, done) {
             (None, Done::Applied(answer)) => {
-                self.keys.entry((key.hash[0], at)).or_insert((
-                    now + key.retention,
-                    answer.clone(),
+                self.keys.entry((key.hash[0], at)).or_insert(KeyUse {
+                    until: now + key.retention,
+                    answer: answer.clone(),
                     fingerprint,
-                ));
+                    request: key.request,
+                });
                 Ok(())
             }
             (Some(due), Done::Repeated(answer)) if due == *answer => Ok(()),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Basis, DigestRecord, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId, Retries,
+    Basis, DigestRecord, Done, Failure, KEY_COST, Key, Kind, Next, Position, Request, RequestId, Retries,
     Submission, Time, TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
@@ -206,8 +206,19 @@ impl Population {
         let (hash, short) = (self.rng.below(KEYS), self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]));
         let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
-        let kind = Kind::Keyed(core.key([hash, 0], retention, memory));
-        core.admit((0, kind), shared, || (self.wall_time(node, at.now), local)).ok()
+        let plain = core.key([hash, 0], retention, memory);
+        // Both calls meet under one key. The request is independent of the command's fingerprint.
+        let request = match checksum(at.payload) % 7 {
+            0 | 1 => None,
+            2 | 3 => Some([1; 32]),
+            _ => Some([2; 32]),
+        };
+        let mut admit =
+            |key| core.admit((0, Kind::Keyed(key)), shared, || (self.wall_time(node, at.now), local));
+        match admit(Key { request, ..plain }) {
+            Err(TooEarly::Keys { .. }) => admit(plain).ok(),
+            admitted => admitted.ok(),
+        }
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
@@ -239,7 +250,7 @@ impl Population {
         Ok(self.plain(at))
     }
 
-    /// The request of `write_anywhere`, `write_once_anywhere` or `write_with_key`.
+    /// The request of `write_anywhere`, `write_once_anywhere`, `write_idempotent` or `write_with_key`.
     pub(crate) fn forward(
         &mut self,
         at: WriteAttempt<'_>,

@@ -7,6 +7,7 @@ mod checkpoints;
 mod election_delay;
 mod guest;
 mod helpers;
+mod idempotent;
 mod large;
 mod late;
 mod many;

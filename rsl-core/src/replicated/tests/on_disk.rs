@@ -100,6 +100,12 @@ async fn stop_in_sync(set: &mut Set, member: usize) {
     set.stop(member).await;
 }
 
+/// [V7-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_knows_exactly_which_request_is_a_retry() {
+    super::idempotent::check_random_requests(three().await, 2).await;
+}
+
 /// The first key makes the notes anew, and the second is added to them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_keeps_idempotency_keys() {

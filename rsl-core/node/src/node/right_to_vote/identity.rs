@@ -90,7 +90,8 @@ impl IdentityState {
         announcement.features |= Announcement::RECEIPTS
             | Announcement::WISHES
             | Announcement::KEYS
-            | Announcement::NAMED_POSITIONS;
+            | Announcement::NAMED_POSITIONS
+            | Announcement::REQUEST_HASHES;
         announcement.max_vote_len =
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
         files.set_identity(record.clone());
@@ -229,8 +230,8 @@ impl IdentityState {
         // has ended.
         let members = self.configuration.members.nodes.iter().map(|node| node.id);
         let others = members.filter(|member| *member != self.record.identity.member);
-        let entry = |member| Some(Past::release(member, self.features_of(member)?));
-        let releases: Vec<u32> = others.filter_map(entry).collect();
+        let releases =
+            Past::releases_of(others.filter_map(|member| Some((member, self.features_of(member)?))));
         if releases != self.record.past.releases {
             self.record.past.releases = releases;
             self.generations.note_unwritten();

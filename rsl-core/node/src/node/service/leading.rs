@@ -59,15 +59,21 @@ fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
 }
 
 impl Service {
-    /// Tells the other threads whether all members support idempotency keys and the `NAMED_POSITIONS` feature. For a member that is down,
-    /// its last known features are used [V7-62].
+    /// Tells the other threads which features the members have. For a member that is down, its last known
+    /// features are used [V7-62].
     pub(super) fn watch_releases(&self, cx: &Context, peers: Peers<'_>) {
-        let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
-        let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
-        cx.state.service.knows_keys.store(all_have, Ordering::Release);
-        cx.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
-        let is_earlier = |member| peers.has_feature(member, Announcement::NAMED_POSITIONS) == Some(false);
-        cx.state.service.has_earlier_release.store(others(cx).any(is_earlier), Ordering::Relaxed);
+        let mut are_all_known = !cx.members.nodes.is_empty();
+        let mut missing = 0;
+        for member in others(cx) {
+            match peers.identity.features_of(member) {
+                Some(features) => missing |= !features,
+                None => are_all_known = false,
+            }
+        }
+        let shared = &cx.state.service;
+        shared.common_features.store(if are_all_known { !missing } else { 0 }, Ordering::Release);
+        shared.missing_features.store(missing, Ordering::Release);
+        shared.has_earlier_release.store(missing & Announcement::NAMED_POSITIONS != 0, Ordering::Relaxed);
     }
 
     pub(super) fn watch_versions(&mut self, cx: &Context, peers: Peers<'_>) {

@@ -78,11 +78,31 @@ impl Past {
         u32::from_le_bytes([features.to_le_bytes()[0], a, b, c])
     }
 
-    /// The lowest eight feature bits that `member` has announced. `None` if nothing was ever received from that member.
+    /// Builds `releases` from the members' features. A member gets a second entry for its second byte of
+    /// features, unless that is zero, which would mark a legacy member. Those entries come last, because
+    /// release 1.2.0 reads a member's first entry, and a full file drops the end of the list.
+    #[must_use]
+    pub fn releases_of(members: impl IntoIterator<Item = (MemberId, u64)>) -> Vec<u32> {
+        let mut entries = Vec::new();
+        let mut second_entries = Vec::new();
+        for (member, features) in members {
+            entries.push(Past::release(member, features));
+            if features & 0xFF00 != 0 {
+                second_entries.push(Past::release(member, features >> 8));
+            }
+        }
+        entries.extend(second_entries);
+        entries
+    }
+
+    /// The lowest 16 feature bits that `member` has announced. `None` if it was never heard.
     #[must_use]
     pub fn features_of(&self, member: MemberId) -> Option<u64> {
         let name = Past::release(member, 0);
-        self.releases.iter().find(|entry| *entry & !0xFF == name).map(|entry| u64::from(entry & 0xFF))
+        let entries = self.releases.iter().filter(|entry| *entry & !0xFF == name);
+        let mut bytes = entries.map(|entry| u64::from(entry & 0xFF));
+        let lowest = bytes.next()?;
+        Some(lowest | bytes.next().unwrap_or(0) << 8)
     }
 
     /// Whether some member runs the legacy library, that is, it sent no `Announcement` at the last contact. Always false with pipelining,
@@ -252,6 +272,17 @@ mod tests {
         let mut past = Past::default();
         assert!(past.note_vote(at(11), &configuration(1, &[1, 2, 9]), false));
         assert_eq!((past.voted_in, past.list.len()), (1, 0));
+    }
+
+    /// [V7-56]
+    #[test]
+    fn a_second_byte_of_features_follows_the_entries_that_earlier_releases_read() {
+        let [new, old, unheard] = [1, 2, 3].map(MemberId::from_number);
+        let releases = Past::releases_of([(new, 0x1F9), (old, 0xF9)]);
+        assert_eq!(releases, [Past::release(new, 0xF9), Past::release(old, 0xF9), Past::release(new, 1)]);
+        let past = Past { releases, highest_ballot: Some(1), ..Past::default() };
+        assert_eq!([new, old, unheard].map(|id| past.features_of(id)), [Some(0x1F9), Some(0xF9), None]);
+        assert!(!past.has_legacy_member());
     }
 
     /// Earlier releases take a longer file for damaged [V7-25].

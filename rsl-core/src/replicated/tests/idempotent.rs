@@ -1,0 +1,124 @@
+//! `write_idempotent`, whose caller says which requests are the same.
+
+use super::*;
+use crate::engine::Prng;
+use crate::net::tls::fixture::Place;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Most of these differ from another one only in what a comparison of commands ignores.
+const REQUESTS: [&str; 10] = [
+    "",
+    "\0",
+    r#"{"amount":5}"#,
+    r#"{"amount":5} "#,
+    r#"{"amount":5,"fee":0}"#,
+    r#"{"fee":0,"amount":5}"#,
+    r#"{"amount":900,"fee":0}"#,
+    r#"{"amount":5,"to":"bob"}"#,
+    r#"["ann","bob"]"#,
+    r#"["bob","ann"]"#,
+];
+
+async fn send<A: Replicable<Command = String>>(
+    member: &Replicated<A>,
+    key: &str,
+    request: &str,
+    command: &str,
+) -> Result<A::Answer, WriteError> {
+    member.write_idempotent(key, request, HOUR, &command.to_owned(), TEST_TIMEOUT).await
+}
+
+/// Writes at random members of three, which know the keys from their own execution, a restart, a checkpoint
+/// or a copy. A true retry always gets the first answer, and another request never does.
+pub(super) async fn check_random_requests<A>(mut set: TestSet<A>, seed: u64)
+where
+    A: Replicable<Command = String, Answer: PartialEq + std::fmt::Debug>,
+{
+    let mut random = Prng::new(seed);
+    let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
+    let mut first_uses: Vec<(&str, String, A::Answer)> = Vec::new();
+    for step in 0..240 {
+        if step == 120 {
+            while set.member(set.leader().await).checkpoint().await.is_err() {}
+        }
+        if step == 60 || step == 130 {
+            let follower = (set.leader().await + 1) % 3;
+            set.stop(follower).await;
+            set.restart(follower).await;
+        } else if step == 180 {
+            let follower = (set.leader().await + 2) % 3;
+            set.wipe(follower).await;
+        }
+        let member = set.member(below(3));
+        let any_request = REQUESTS[below(REQUESTS.len())];
+        let new_command = format!("id={step}");
+        if step % 8 == 0 {
+            let answer = send(member, &first_uses.len().to_string(), any_request, &new_command).await;
+            first_uses.push((any_request, new_command, answer.unwrap()));
+            continue;
+        }
+        let key = below(first_uses.len());
+        let (first_request, first_command, first_answer) = &first_uses[key];
+        let request = [*first_request, any_request][below(2)];
+        let command = [first_command, &new_command][below(2)];
+        match send(member, &key.to_string(), request, command).await {
+            Ok(answer) => assert_eq!((request, &answer), (*first_request, first_answer), "step {step}"),
+            Err(WriteError::OtherCommand) => assert_ne!(request, *first_request, "step {step}"),
+            Err(error) => panic!("step {step}: {error}"),
+        }
+    }
+}
+
+/// [V7-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_knows_exactly_which_request_is_a_retry() {
+    check_random_requests(TestSet::start(3, Texts::default).await, 1).await;
+}
+
+/// [V7-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_call_waits_for_a_member_that_was_never_heard_but_not_for_one_that_is_down() {
+    let place = Place::new();
+    let all = members(3);
+    let set = [start(&place.0, 1, &all).await, start(&place.0, 2, &all).await];
+    write(&set, "a=0").await;
+    let early = set[0].write_idempotent("k", "", HOUR, &"a=1".to_owned(), Duration::from_millis(300)).await;
+    assert!(matches!(early, Err(WriteError::NoKeysYet)), "{early:?}");
+
+    let third = start(&place.0, 3, &all).await;
+    let has_noted_third = || {
+        let file = std::fs::read(place.0.join("1/identity.dat")).unwrap();
+        let record = crate::format::DirectoryRecord::decode(&file.into()).unwrap();
+        record.past.features_of("3".parse().unwrap()).is_some()
+    };
+    until(has_noted_third).await;
+    third.shutdown().await;
+    set[0].shutdown().await;
+    let restarted = start(&place.0, 1, &all).await;
+    assert_eq!(send(&restarted, "k", "", "a=1").await.unwrap(), "0");
+}
+
+/// The directory is never changed.
+#[tokio::test(flavor = "multi_thread")]
+async fn kept_request_hashes_open() {
+    let place = Place::new();
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/request-hashes");
+    std::fs::create_dir(place.0.join("1")).unwrap();
+    for file in kept.read_dir().unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
+    }
+    let member = start(&place.0, 1, &members(1)).await;
+    for (key, command, answer) in [("saved", "a=2", "1"), ("logged", "a=3", "2")] {
+        assert_eq!(send(&member, key, "first", "a=9").await.unwrap(), answer);
+        let error = send(&member, key, "second", command).await.unwrap_err();
+        assert!(error.to_string().contains("first command stands") && error.advice() == Advice::Refused);
+        assert_eq!(
+            member.write_with_key(key, HOUR, &command.to_owned(), TEST_TIMEOUT).await.unwrap(),
+            answer
+        );
+    }
+    assert_eq!(send(&member, "plain", "any", "a=1").await.unwrap(), "0");
+    assert!(matches!(send(&member, "plain", "any", "a=9").await, Err(WriteError::OtherCommand)));
+    assert_eq!(member.read(|texts| texts.0["a"].clone()).await.unwrap(), "3");
+}
