@@ -37,7 +37,7 @@ for (int start = 0; start < 2; start++)
     Console.WriteLine($"stored {await stored.WriteAsync(1)}");
 }
 
-sealed class Sum : JsonState<long>, IReplicatedState<long, long>
+sealed class Sum : RecordState<long>, IReplicatedState<long, long>
 {
     public long Apply(long more) => Data += more;
 }

@@ -1,18 +1,20 @@
 // A state that gets Save, Load and a digest from the fields of its data [V7-60].
 
+using Rsl.Records;
 using Rsl.Saving;
 
 namespace Rsl;
 
-/// <summary>The base class of a state whose data is one value. Its commands and answers have enums by name.</summary>
+/// <summary>The predecessor of <see cref="RecordState{TData}"/>, which a new service should use.</summary>
 /// <remarks>
 /// All fields of the data are saved, also private ones, unless they or their properties have [JsonIgnore]. Loading runs the constructors
 /// and initializers first, so a field that a checkpoint lacks keeps its initial value. The digest is the same in every process. It ignores
 /// the order of sets and dictionaries, and fields that are empty or equal in many objects, so a later build can add one. A member names
-/// what it cannot save when it starts. docs/TYPES.md lists the types and their changes.
+/// what it cannot save when it starts, and warns of each field that a load may change. docs/TYPES.md has the
+/// steps of a move. Commands and answers have enums by name.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
-public abstract class JsonState<TData> : IDigestState, IHasEnumsByName
+public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHelper
     where TData : new()
 {
     /// <summary>The objects that the constructor of the data has made. A factory may replace them with shared ones.</summary>
@@ -24,14 +26,32 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName
     /// <summary>The data. Only Apply and Advance may change it.</summary>
     public TData Data { get; protected set; } = new();
 
+    bool IStateHelper.OnlyWarns => true;
+
     /// <inheritdoc cref="IReplicatedState.Save"/>
     public void Save(Stream stream) => Saver.Save(Data, Shape.Of(typeof(TData)), stream);
 
     /// <inheritdoc cref="IReplicatedState.Load"/>
-    public void Load(Stream stream) => Data = (TData)Loader.Load(stream, Shape.Of(typeof(TData)), Data, own)!;
+    public void Load(Stream stream) => Data = (TData)Loader.Load(new(stream), Shape.Of(typeof(TData)), Data, own, _ => { })!;
 
     /// <inheritdoc/>
     public ulong Digest() => Digester.Of(Data, Shape.Of(typeof(TData)));
+
+    IEnumerable<string> IStateHelper.Check()
+    {
+        List<string> refusals = [];
+        try
+        {
+            refusals.AddRange(TypeCheck.Refusals(GetType(), typeof(TData)));
+            refusals.AddRange(ObjectCheck.Refusals(GetType(), Data, ObjectCheck.Factory(Data)()));
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            // A program that has run with an earlier release must start.
+            refusals.Add($"{GetType().Name} cannot be checked: {error.Message}");
+        }
+        return refusals.Select(refusal => $"A load of JsonState may not be exact, and RecordState would refuse this: {refusal}");
+    }
 }
 
 /// <summary>Any other state writes enums as numbers, because the members of an earlier release read nothing else.</summary>

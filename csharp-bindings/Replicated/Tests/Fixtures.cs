@@ -81,6 +81,18 @@ sealed class Place : IDisposable
 
     public Log Log { get; } = new();
 
+    /// <summary>Gives member 1 a copy of a directory in rsl-core/tests/directories.</summary>
+    public static Place WithKept(string name)
+    {
+        Place place = new();
+        DirectoryInfo own = Directory.CreateDirectory($"{place.Path}/1");
+        foreach (FileInfo file in new DirectoryInfo($"{Environment.GetEnvironmentVariable("KEPT_DIRECTORIES")}/{name}").GetFiles())
+        {
+            file.CopyTo($"{own.FullName}/{file.Name}");
+        }
+        return place;
+    }
+
     /// <summary>Returns the first of two free ports.</summary>
     public static int FreePorts()
     {

@@ -329,10 +329,7 @@ static class TypeTests
     [Test]
     static async Task ADirectoryOfTheFirstJsonStateOpens()
     {
-        using Place place = new();
-        string kept = Path.Join(Environment.GetEnvironmentVariable("KEPT_DIRECTORIES"), "dotnet-json-state");
-        string own = Directory.CreateDirectory(Path.Join(place.Path, "1")).FullName;
-        Array.ForEach(Directory.GetFiles(kept), file => File.Copy(file, Path.Join(own, Path.GetFileName(file))));
+        using Place place = Place.WithKept("dotnet-json-state");
         await using var member = await Replicated.StartAsync<Archive>(place.Alone());
         await member.ReadyAsync();
         Equal(1, (await member.WriteWithKeyAsync("saved", TimeSpan.FromHours(1), new Archive.Order("a", ["y", "x"]))).Count);

@@ -19,6 +19,8 @@ internal sealed partial class Application
     /// <summary>The last failures of callbacks. The library reports only their texts.</summary>
     private readonly Queue<(string Text, Exception Cause)> failures = [];
 
+    private bool hasWarned;
+
     private Application(Type state, Binding binding, Func<string, object> create, ILogger? logger) =>
         (State, Binding, this.create, this.logger) = (state, binding, create, logger);
 
@@ -74,6 +76,7 @@ internal sealed partial class Application
         {
             throw new InvalidOperationException($"The factory has returned an {missed.Name}, which {State.Name} is not.");
         }
+        CheckHelpers(state);
         return state;
     }
 
@@ -127,6 +130,22 @@ internal sealed partial class Application
         catch (Exception)
         {
             // There is no other place to report a broken log.
+        }
+    }
+
+    /// <summary>A state may derive from a helper, or keep one in a field.</summary>
+    private void CheckHelpers(object state)
+    {
+        bool isFirst = !Interlocked.Exchange(ref hasWarned, true);
+        IEnumerable<object?> inFields = Saving.Shape.FieldsOf(State)
+            .Where(one => one.Field.FieldType.IsAssignableTo(typeof(IStateHelper)))
+            .Select(one => one.Field.GetValue(state));
+        foreach (IStateHelper helper in inFields.Append(state).OfType<IStateHelper>())
+        {
+            foreach (string warning in isFirst || !helper.OnlyWarns ? helper.Check() : [])
+            {
+                Log(LogLevel.Warning, warning, null);
+            }
         }
     }
 

@@ -92,7 +92,7 @@ internal sealed class Constructor
 
     private int FieldOf(ParameterInfo parameter) => Array.FindIndex(shape.Fields, one =>
         one.Info.FieldType.IsAssignableTo(parameter.ParameterType)
-        && new[] { one.Name, one.Info.Name.Split('<', '>').First(part => part != "") }
+        && new[] { one.Name, Shape.NameOf(one.Info) }
             .Any(name => name.TrimStart('_').Equals(parameter.Name, StringComparison.OrdinalIgnoreCase)));
 
     private bool Succeeds(object value, object?[] arguments)

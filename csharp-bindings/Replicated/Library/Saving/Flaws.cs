@@ -6,8 +6,9 @@ namespace Rsl.Saving;
 
 internal static class Flaws
 {
-    /// <summary>Whether the digest of a state may come from a JsonState.</summary>
-    internal static bool UsesHelper(Type state) => DataOf(state) is not null || Shape.FieldsOf(state).Any(one => DataOf(one.Field.FieldType) is not null);
+    /// <summary>Whether the digest of a state may come from a JsonState or a RecordState.</summary>
+    internal static bool UsesHelper(Type state) =>
+        Shape.FieldsOf(state).Select(one => one.Field.FieldType).Append(state).Any(typeof(IStateHelper).IsAssignableFrom);
 
     /// <summary>One message for each field, with its cure.</summary>
     internal static List<string> Of(Type state)

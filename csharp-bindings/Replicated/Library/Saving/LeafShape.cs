@@ -65,6 +65,9 @@ internal sealed class LeafShape : Shape
         return true;
     }
 
+    /// <summary>The JSON of a text that is not whole.</summary>
+    internal static string Escaped(string text) => $"\"{string.Concat(text.Select(unit => $"\\u{(int)unit:x4}"))}\"";
+
     /// <summary>A place of the type object can hold anything. JSON alone gives it a JsonElement.</summary>
     internal override Shape For(object value) => Type != typeof(object) || value is JsonElement ? this : base.For(value);
 
@@ -73,7 +76,7 @@ internal sealed class LeafShape : Shape
         if (isPlain && value is string or char && value.ToString() is string text && !IsWhole(text))
         {
             saver.Extend();
-            saver.Json?.WriteRawValue($"\"{string.Concat(text.Select(unit => $"\\u{(int)unit:x4}"))}\"", skipInputValidation: true);
+            saver.Json?.WriteRawValue(Escaped(text), skipInputValidation: true);
             return;
         }
         switch (isPlain ? value : null)

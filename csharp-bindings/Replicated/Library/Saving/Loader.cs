@@ -21,10 +21,14 @@ internal sealed class Loader : Walk
     private readonly List<Action> waiting = [];
 
     private readonly object[] own;
+    private readonly Action<string> onUnknown;
+    private readonly HashSet<(Type Owner, string Name)> unknown = [];
 
-    private Loader(Stream stream, object[] own)
+    private Loader(Tokens tokens, object[] own, Action<string> onUnknown)
     {
-        (Tokens, this.own) = (new(stream), own);
+        Tokens = tokens;
+        this.own = own;
+        this.onUnknown = onUnknown;
         IsExtended = Tokens.SkipIfThere(Saver.Magic);
         TellsInstances = IsExtended || Tokens.SkipIfThere(Saver.InstanceMark);
     }
@@ -41,13 +45,14 @@ internal sealed class Loader : Walk
 
     internal bool IsAtWrapper => IsExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
 
-    /// <param name="stream">The checkpoint.</param>
+    /// <param name="tokens">The checkpoint.</param>
     /// <param name="shape">That of the data.</param>
     /// <param name="made">The data that the factory has made.</param>
     /// <param name="own">See <see cref="PartsOf"/>.</param>
-    internal static object? Load(Stream stream, Shape shape, object? made, object[] own)
+    /// <param name="onUnknown">Gets each saved name that has no field and is not listed as removed.</param>
+    internal static object? Load(Tokens tokens, Shape shape, object? made, object[] own, Action<string> onUnknown)
     {
-        Loader loader = new(stream, own);
+        Loader loader = new(tokens, own, onUnknown);
         loader.Tokens.Next();
         Template? template = made is not null && shape.For(made) is CollectionShape items ? new(items, items.ComparerOf(made), IsOwn: true) : null;
         object? data = loader.Read(shape, new(template is null || loader.Owns(made!) ? made : null, template));
@@ -84,8 +89,15 @@ internal sealed class Loader : Walk
         waiting.Add(action);
     }
 
-    internal void Skip()
+    /// <summary>The loader stands at a name for which the type has no field.</summary>
+    internal void SkipField(Type owner)
     {
+        string name = Tokens.Text();
+        if (unknown.Add((owner, name)) && !RemovedFieldsAttribute.Of(owner).Contains(name))
+        {
+            onUnknown($"{owner.Name}.{name}");
+        }
+        Tokens.Next();
         ReadOnlySpan<byte> json = Tokens.WholeValue();
         if (json.IndexOf("{\"<id>\":"u8) >= 0)
         {

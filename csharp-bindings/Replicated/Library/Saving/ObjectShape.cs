@@ -23,6 +23,8 @@ internal sealed class Field(string name, FieldInfo info, MemberInfo owner)
     internal bool MayBeLeftOut { get; } =
         owner.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition is JsonIgnoreCondition.WhenWritingDefault or JsonIgnoreCondition.WhenWritingNull;
 
+    internal bool IsRequired => owner.IsDefined(typeof(RequiredMemberAttribute)) || owner.IsDefined(typeof(JsonRequiredAttribute));
+
     internal Shape Shape => field ??= owner.GetCustomAttribute<JsonConverterAttribute>() is { } attribute && IsVisible
         ? new LeafShape(info.FieldType, attribute.CreateConverter(info.FieldType) ?? (JsonConverter)Activator.CreateInstance(attribute.ConverterType!)!)
         : Shape.Of(info.FieldType);
@@ -196,12 +198,12 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         for (int at = 0; tokens.Current == JsonTokenType.PropertyName; tokens.Next(), at++)
         {
             at = IndexOf(tokens, at);
-            tokens.Next();
             if (at < 0)
             {
-                loader.Skip();
+                loader.SkipField(Type);
                 continue;
             }
+            tokens.Next();
             values[at] = ReadField(loader, value, at, isMade, isKept);
         }
         if (isMade)

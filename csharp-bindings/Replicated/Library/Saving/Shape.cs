@@ -39,6 +39,9 @@ internal abstract class Shape(Type type)
 
     internal static bool IsOfPlatform(Type type) => !type.IsArray && type.Namespace?.Split('.')[0] == "System";
 
+    /// <summary>The name of a field in the source, or that of its property or parameter.</summary>
+    internal static string NameOf(FieldInfo field) => field.Name.Split('<', '>').First(part => part != "");
+
     /// <summary>All fields that the program has declared, each with its name and the member that has its attributes.</summary>
     internal static IEnumerable<(string Name, FieldInfo Field, MemberInfo Owner)> FieldsOf(Type? type)
     {
@@ -46,7 +49,7 @@ internal abstract class Shape(Type type)
         {
             foreach (FieldInfo field in type.GetFields(Declared))
             {
-                string name = field.Name.Split('<', '>').First(part => part != "");
+                string name = NameOf(field);
                 MemberInfo owner = type.GetProperties(Declared).FirstOrDefault(property => property.Name == name) ?? (MemberInfo)field;
                 bool isIgnored = new[] { owner, field }.Any(one => one.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition == JsonIgnoreCondition.Always);
                 if (!isIgnored && !field.FieldType.IsAssignableTo(typeof(Delegate)))
@@ -93,6 +96,10 @@ internal abstract class Shape(Type type)
         if (!type.IsVisible && type.IsAssignableTo(typeof(JsonNode)))
         {
             return Of(typeof(JsonNode));
+        }
+        if (ValueList.ItemOf(type) is Type listed)
+        {
+            return new CollectionShape(type, listed);
         }
         if (LeafShape.Fits(type))
         {

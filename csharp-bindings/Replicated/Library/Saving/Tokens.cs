@@ -16,6 +16,14 @@ internal sealed class Tokens(Stream stream)
     private (int Kept, int Token, int Unread, int End) at;
     private int length;
 
+    /// <summary>For a stream whose first byte has been read.</summary>
+    internal Tokens(Stream rest, byte first)
+        : this(rest)
+    {
+        buffer[0] = first;
+        at.End = 1;
+    }
+
     internal JsonTokenType Current { get; private set; }
 
     /// <summary>The bytes of the current token, with the quotes of a text or a name.</summary>

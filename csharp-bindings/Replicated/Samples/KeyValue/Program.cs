@@ -54,7 +54,7 @@ ValueTask<bool> Write(string key, string? body, string? once, CancellationToken 
 sealed record Change(string Key, string? Value);
 
 /// <summary>The keys. The answer to a change says whether its key existed.</summary>
-sealed class Store : JsonState<Dictionary<string, string>>, IReplicatedState<Change, bool>
+sealed class Store : RecordState<Dictionary<string, string>>, IReplicatedState<Change, bool>
 {
     public string? Get(string key) => Data.GetValueOrDefault(key);
 

@@ -1,0 +1,103 @@
+// A state of plain data, which a checkpoint gives back exactly [V7-60].
+
+using System.Text.Json;
+using Rsl.Records;
+using Rsl.Saving;
+
+namespace Rsl;
+
+/// <summary>The base class that gives a state Save, Load and a digest. Commands have enums by name.</summary>
+/// <remarks>
+/// The data is a value, a collection of values, or a class with values and get-only collections of values.
+/// Values are numbers, texts, times, enums, tuples, immutable records and <see cref="ValueList{T}"/>. A
+/// member refuses to start with anything else, and names the field and the cure. docs/TYPES.md has the list.
+/// </remarks>
+/// <typeparam name="TData">All that the commands change.</typeparam>
+public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IStateHelper
+    where TData : new()
+{
+    private static readonly RecordJson Json = new(typeof(TData));
+
+    /// <summary>Makes the data that a load fills. It is null until the types have passed the check.</summary>
+    private Func<object?>? newData;
+
+    /// <summary>The data. Only Apply and Advance may change it, and a load replaces it.</summary>
+    public TData Data { get; protected set; } = new();
+
+    bool IStateHelper.OnlyWarns => false;
+
+    /// <inheritdoc cref="IReplicatedState.Save"/>
+    public void Save(Stream stream)
+    {
+        ArgumentNullException.ThrowIfNull(stream);
+        Check(Data);
+        stream.WriteByte(RecordJson.Mark);
+        Json.Write(Data, stream);
+    }
+
+    /// <inheritdoc cref="IReplicatedState.Load"/>
+    /// <exception cref="InvalidDataException">A saved value has no field in this build.</exception>
+    /// <exception cref="JsonException">A value is missing, or does not fit its field.</exception>
+    public void Load(Stream stream)
+    {
+        ArgumentNullException.ThrowIfNull(stream);
+        Data = (TData)(stream.ReadByte() switch
+        {
+            < 0 => throw new JsonException("The checkpoint is empty."),
+            RecordJson.Mark => Json.Read(stream, NewData()),
+            int first => ReadJsonState(new(stream, (byte)first)),
+        })!;
+    }
+
+    /// <inheritdoc/>
+    /// <remarks>It is that of <see cref="JsonState{TData}"/>, so members check a move from there.</remarks>
+    public ulong Digest() => Digester.Of(Data, Shape.Of(typeof(TData)));
+
+    IEnumerable<string> IStateHelper.Check()
+    {
+        Check(Data);
+        return [];
+    }
+
+    private static void Refuse(List<string> refusals)
+    {
+        if (refusals.Count > 0)
+        {
+            throw new NotSupportedException($"RecordState refuses this state. {string.Join(' ', refusals)}");
+        }
+    }
+
+    /// <summary>A command can assign other data, so each save checks the objects again.</summary>
+    private void Check(object? data) => Refuse(ObjectCheck.Refusals(GetType(), data, NewData()));
+
+    /// <summary>A member calls this before any command, while Data has the factory's comparer.</summary>
+    private object? NewData()
+    {
+        if (newData is null)
+        {
+            Refuse(TypeCheck.Refusals(GetType(), typeof(TData)));
+            Json.CheckNames();
+            newData = ObjectCheck.Factory(Data);
+        }
+        return newData();
+    }
+
+    private object? ReadJsonState(Tokens tokens)
+    {
+        Shape shape = Shape.Of(typeof(TData));
+        object? made = NewData();
+        object? data = Loader.Load(tokens, shape, made, Loader.PartsOf(made, shape), UnknownValues.Refuse);
+        Check(data);
+        return data;
+    }
+}
+
+/// <summary>A <see cref="RecordState{TData}"/> or a <see cref="JsonState{TData}"/>.</summary>
+internal interface IStateHelper
+{
+    /// <summary>The check never throws, so only the first state of a member needs it.</summary>
+    bool OnlyWarns { get; }
+
+    /// <summary>Checks a new state. Throws a refusal, or returns warnings.</summary>
+    IEnumerable<string> Check();
+}

@@ -1,0 +1,142 @@
+// Later builds of a RecordState, and the move to it from a JsonState [V7-60].
+
+using System.Text.Json.Serialization;
+using Microsoft.Extensions.Logging;
+
+namespace Tests;
+
+static class UpgradeTests
+{
+    [Test]
+    static async Task ASavedValueIsDroppedOnlyIfItIsListed()
+    {
+        List<ValueList<Account>> accounts = [[new("a", 50), new("b", 50)]];
+        IReplicatedState[] helpers = [new Exact<List<ValueList<Account>>>(accounts), new Frozen<List<ValueList<Account>>>(accounts)];
+        foreach (IReplicatedState earlier in helpers)
+        {
+            string refusal = await Refusal<List<ValueList<Renamed>>>(earlier);
+            Contains("the saved Renamed.Credit", refusal);
+            Contains("[RemovedFields]", refusal);
+            Equal(new("b", 50), earlier.Into<Exact<List<ValueList<KeepsName>>>>().Data[0][1]);
+            Equal(new("b"), earlier.Into<Exact<List<ValueList<Removed>>>>().Into<Exact<List<ValueList<NameOnly>>>>().Data[0][1]);
+        }
+        Contains("payments", await Refusal<Fee>(new Exact<Ledger>()));
+        Contains("Item3", await Refusal<(int, int)>(new Exact<(int, int, string?)>()));
+    }
+
+    [Test]
+    static async Task ANewFieldNeedsAStatedValue()
+    {
+        Exact<List<NameOnly>> earlier = new([new("a")]);
+        Equal(new("a"), earlier.Into<Exact<List<WithDefaults>>>().Data[0]);
+        Equal(new() { Name = "a" }, earlier.Into<Exact<List<WithInitializer>>>().Data[0]);
+        Equal(earlier.Digest(), earlier.Into<Exact<List<Renamed>>>().Digest());
+        Equal(5, new Exact<ValueTuple>().Into<Exact<Fee>>().Data.Amount);
+        Contains("Credit", await Refusal<List<Account>>(earlier));
+        Contains("Limit", await Refusal<List<WithBoth>>(earlier));
+    }
+
+    [Test]
+    static async Task ALoadRefusesWhatTheNewTypeCannotHold()
+    {
+        Contains("cannot hold all", await Refusal<HashSet<int>>(new Exact<List<int>>([1, 1])));
+        Contains("cannot hold all", await Refusal<Dictionary<int, int>>(new Exact<List<KeyValuePair<int, int>>>([new(1, 1), new(1, 2)])));
+        Contains("Int32", await Refusal<int>(new Exact<long>(long.MaxValue)));
+        Contains("Tier", await Refusal<Ledger.Tier>(new Exact<DayOfWeek>()));
+        Contains("another comparer", (await Throws<NotSupportedException>(() =>
+            Task.Run(new Frozen<HashSet<string>>(new(StringComparer.OrdinalIgnoreCase)).Into<Exact<HashSet<string>>>))).Message);
+    }
+
+    [Test]
+    static void TheCuresOfARefusalKeepTheCheckpointsAndTheDigest()
+    {
+        Frozen<List<MutableCart>> earlier = new([new() { Lines = { "x", "y" }, Picture = [1, 2] }]);
+        var later = earlier.Into<Exact<List<Cart>>>();
+        Equal(new(["x", "y"], "AQI="), later.Data[0]);
+        Equal(earlier.Digest(), later.Digest());
+    }
+
+    /// <summary>rsl-core/tests/directories/README.md says how the directories were made.</summary>
+    [Test]
+    static async Task TheKeptDirectoriesOpenWithBothHelpers()
+    {
+        foreach (string release in new[] { "1.1", "1.2", "1.3" })
+        {
+            using Place place = Place.WithKept($"dotnet-ledger-{release}");
+            await using (var earlier = await Replicated.StartAsync<Frozen<Ledger>>(place.Alone()))
+            {
+                Equal(3, await earlier.WriteAsync(new Ledger.Payment("B", 1, Ledger.Tier.Gold)));
+            }
+            await using var later = await Replicated.StartAsync<Exact<Ledger>>(place.Alone());
+            await later.WriteAsync(new Ledger.Payment("c", 2, Ledger.Tier.Basic));
+            await later.CheckpointAsync();
+            Equal($"4 a={19.90m},Gold b=6,Gold c=2,Basic Paid {{ To = c }}", await later.ReadAsync(state => $"{state.Data}"));
+            Check(!place.Log.Entries.Any(entry => entry.Text.Contains("RecordState")));
+        }
+    }
+
+    /// <summary>The answers are the same, so only the digest can tell the wrong build.</summary>
+    [Test]
+    static async Task TheDigestOfAJsonStateChecksTheMove()
+    {
+        using Place place = new();
+        string file = Path.Join(place.Path, "history");
+        await using var earlier = await TestSet.StartAsync<Frozen<Ledger>>(1);
+        await earlier.RecordHistoryAsync(file, 1, random => new Ledger.Payment($"{random % 5}", random % 9, (Ledger.Tier)(random % 2)));
+        await using var later = await TestSet.StartAsync<Exact<Ledger>>(1);
+        await later.CheckHistoryAsync(file);
+        await using var wrong = await TestSet.StartAsync<Doubling>(1);
+        Contains("another digest", (await Fails(Failure.Failed, () => wrong.CheckHistoryAsync(file))).Message);
+    }
+
+    static async Task<string> Refusal<TLater>(IReplicatedState earlier)
+        where TLater : new() => (await Throws<Exception>(() => Task.Run(earlier.Into<Exact<TLater>>))).Message;
+
+    sealed class Doubling : RecordState<Ledger>, IReplicatedState<Ledger.Payment, long>
+    {
+        public long Apply(Ledger.Payment payment) => Data.Apply(payment with { Amount = payment.Amount * 2 });
+    }
+
+    sealed record NameOnly(string Name);
+
+    sealed record Account(string Name, decimal Credit);
+
+    sealed record Renamed(string Name, decimal Balance = 0);
+
+    sealed record KeepsName(string Name, [property: JsonPropertyName("Credit")] decimal Balance);
+
+    [RemovedFields("Credit")]
+    sealed record Removed(string Name);
+
+    sealed record WithDefaults(
+        string Name, decimal Limit = 1.5m, DayOfWeek? Day = DayOfWeek.Friday, ValueList<int> Tags = default, DateTime Since = default, long? Most = 3);
+
+    sealed record WithInitializer
+    {
+        public required string Name { get; init; }
+
+        public int Limit { get; init; } = 100;
+    }
+
+    sealed record WithBoth(string Name)
+    {
+        public int Limit { get; init; } = Name.Length;
+    }
+
+    sealed class Fee
+    {
+        public int Amount { get; set; } = 5;
+    }
+
+    [RemovedFields("payments", "Accounts", "Entries")]
+    sealed class Emptied;
+
+    sealed class MutableCart
+    {
+        public List<string> Lines { get; } = [];
+
+        public byte[] Picture { get; set; } = [];
+    }
+
+    sealed record Cart(ValueList<string> Lines, string Picture);
+}
