@@ -52,7 +52,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
 
     internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted)
     {
-        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(isTrusted ? commands.Decode(command) : commands.DecodeCommand(command));
+        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(ReadLogged(command, isTrusted));
         try
         {
             answers.Encode(value, answer);
@@ -123,4 +123,23 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
                 Failure.AnswerLost, isNotExecuted: false, $"The command was executed, but its answer cannot be read: {error.Message}", error);
         }
     }
+
+    private TCommand ReadLogged(ReadOnlySpan<byte> command, bool isTrusted)
+    {
+        try
+        {
+            return isTrusted ? commands.Decode(command) : commands.DecodeCommand(command);
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            throw new UnreadableCommandException(error);
+        }
+    }
+}
+
+/// <summary>Tells an exception of the codec from one of Apply, because only another build cures it.</summary>
+internal sealed class UnreadableCommandException(Exception cause) : Exception(null, cause)
+{
+    /// <summary>The native library knows these words, and adds the position and the cure.</summary>
+    internal const string Words = "a command that another version of the service has written cannot be read";
 }

@@ -32,7 +32,13 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHe
     public void Save(Stream stream) => Saver.Save(Data, Shape.Of(typeof(TData)), stream);
 
     /// <inheritdoc cref="IReplicatedState.Load"/>
-    public void Load(Stream stream) => Data = (TData)Loader.Load(new(stream), Shape.Of(typeof(TData)), Data, own, _ => { })!;
+    public void Load(Stream stream)
+    {
+        // The loader reads deep data on other threads.
+        List<string> unknown = [];
+        Data = (TData)Loader.Load(new(stream), Shape.Of(typeof(TData)), Data, own, unknown.Add)!;
+        unknown.ForEach(Interop.StateCallbacks.NoteUnknownValue);
+    }
 
     /// <inheritdoc/>
     public ulong Digest() => Digester.Of(Data, Shape.Of(typeof(TData)));

@@ -25,6 +25,51 @@ static class UpgradeTests
     }
 
     [Test]
+    static async Task AMemberRaisesAnAlertForASavedValueWithoutAField()
+    {
+        static async Task<string> Alerts<TLater>(string release)
+            where TLater : class, IReplicatedState, new()
+        {
+            using Place place = Place.WithKept($"dotnet-ledger-{release}");
+            // A member that refuses its checkpoint replays the log instead.
+            await (await Replicated.StartAsync<TLater>(place.Alone())).DisposeAsync();
+            return string.Concat(place.Log.Entries.Where(entry => entry.Level == LogLevel.Critical).Select(entry => entry.Text));
+        }
+        string[] alerts =
+        [
+            await Alerts<Frozen<Fee>>("1.2"),
+            await Alerts<Exact<Fee>>("1.2"),
+            await Alerts<Exact<Fee>>("1.3"),
+        ];
+        foreach (string alert in alerts)
+        {
+            Contains("`Fee.payments`", alert);
+            Check(!alert.Contains("digest_since_version"), alert);
+        }
+        Check(!(await Alerts<Frozen<Emptied>>("1.2")).Contains("has no field"));
+    }
+
+    /// <summary>[V7-53]</summary>
+    [Test]
+    static async Task AnUnreadableCommandNamesItsFieldItsPositionAndTheCure()
+    {
+        using Place place = new();
+        await using (var later = await Replicated.StartAsync(place.Alone(), () => new Function<Fee, long>(_ => 0)))
+        {
+            await later.WriteAsync(new Fee());
+        }
+        ReplicatedException end = await Fails(Failure.Failed, async () =>
+        {
+            await using var earlier = await Replicated.StartAsync(place.Alone(), () => new Function<WithInitializer, long>(_ => 0));
+            await earlier.EndedAsync();
+        });
+        Contains("'Name'", end.Message);
+        Contains("position", end.Message);
+        Contains("a build that reads the command", end.Message);
+        Check(!end.Message.Contains("poison") && end.InnerException is System.Text.Json.JsonException);
+    }
+
+    [Test]
     static async Task ANewFieldNeedsAStatedValue()
     {
         Exact<List<NameOnly>> earlier = new([new("a")]);
@@ -89,12 +134,30 @@ static class UpgradeTests
         Contains("another digest", (await Fails(Failure.Failed, () => wrong.CheckHistoryAsync(file))).Message);
     }
 
+    /// <summary>The earlier build would read the missing field as zero, without an error.</summary>
+    [Test]
+    static async Task TheEarlierBuildFindsAFieldThatACommandHasDropped()
+    {
+        using Place place = new();
+        string file = Path.Join(place.Path, "history");
+        await using var later = await TestSet.StartAsync<FlatRate>(1);
+        await later.RecordHistoryWithAsync(file, 0, 1, random => new Ledger.Paid($"{random % 5}"), state => $"{state.Data}");
+        await later.CheckHistoryWithAsync(file, state => $"{state.Data}");
+        await using var earlier = await TestSet.StartAsync<Exact<Ledger>>(1);
+        Contains("instead of", (await Fails(Failure.Failed, () => earlier.CheckHistoryWithAsync(file, state => $"{state.Data}"))).Message);
+    }
+
     static async Task<string> Refusal<TLater>(IReplicatedState earlier)
         where TLater : new() => (await Throws<Exception>(() => Task.Run(earlier.Into<Exact<TLater>>))).Message;
 
     sealed class Doubling : RecordState<Ledger>, IReplicatedState<Ledger.Payment, long>
     {
         public long Apply(Ledger.Payment payment) => Data.Apply(payment with { Amount = payment.Amount * 2 });
+    }
+
+    sealed class FlatRate : RecordState<Ledger>, IReplicatedState<Ledger.Paid, long>
+    {
+        public long Apply(Ledger.Paid paid) => Data.Apply(new(paid.To, 5, Ledger.Tier.Basic));
     }
 
     sealed record NameOnly(string Name);

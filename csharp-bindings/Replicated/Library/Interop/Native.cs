@@ -29,6 +29,9 @@ internal static unsafe partial class Native
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_callback_failed(string why);
 
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_note_unknown_value(string name);
+
     [LibraryImport(Library)]
     [SuppressGCTransition]
     internal static partial int rsl_command_is_trusted();

@@ -48,6 +48,15 @@ internal static unsafe class StateCallbacks
         };
     }
 
+    /// <summary>Has the member raise an alert. A program that calls Load itself has no member.</summary>
+    internal static void NoteUnknownValue(string name)
+    {
+        if (Threads.IsInCallback)
+        {
+            _ = Native.rsl_note_unknown_value(name);
+        }
+    }
+
     /// <summary>The argument is passed on, so that the callbacks of each batch allocate no closure.</summary>
     private static int Run<T>(nint context, string name, T argument, Action<Held, T> call)
     {
@@ -115,6 +124,10 @@ internal static unsafe class StateCallbacks
             Write(output, answer.WrittenSpan);
             Return(answer);
             return 0;
+        }
+        catch (UnreadableCommandException error)
+        {
+            return application.Fail($"{UnreadableCommandException.Words}: its codec", error.InnerException!);
         }
         catch (Exception error)
         {

@@ -21,6 +21,7 @@ internal sealed class UnknownValues(Type owner) : Dictionary<string, JsonElement
 
     internal static void Refuse(string name)
     {
+        StateCallbacks.NoteUnknownValue(name);
         throw new InvalidDataException(
             $"This build has no field for the saved {name}. If the field has a new name, give it [JsonPropertyName] "
             + "with the saved one. If its values are no longer needed, list it in [RemovedFields] on its type.");
