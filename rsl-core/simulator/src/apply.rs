@@ -362,6 +362,7 @@ impl World<'_> {
     }
 
     pub(super) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
+        self.note_new_checkpoint(end, decree);
         let (node, is_mixed_up) = (end.node, self.is_mixed_up());
         let Some(process) = self.process(end) else { return Ok(()) };
         let mut reader = CheckpointReader::open(

@@ -82,6 +82,13 @@ impl World<'_> {
             }
             Fault::Mute { node, others } => self.network.mute(node, &others),
             Fault::HangExecution { node, lasts } => self.nodes[node].conditions.hung_execution = now + lasts,
+            Fault::HangSave { node, lasts } => self.nodes[node].conditions.hung_save = now + lasts,
+            Fault::Rot { node, harm } => {
+                if !self.rot(node, harm, |_| true) {
+                    self.skip();
+                }
+            }
+            Fault::RotInTransfer { is_checkpoint } => self.decay.awaits_checkpoint = Some(is_checkpoint),
             Fault::BrokenSync { node, down } => {
                 if self.nodes[node].process.is_some() {
                     self.nodes[node].disk.set_broken(true);

@@ -23,6 +23,7 @@
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `addresses.rs`, `transfer.rs` | the simulated disk, network, addresses and learn port |
 //! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
+//! | `decay.rs` | files that go bad under a running member, and saves that hang |
 //! | `misreport.rs` | a member that reports one wrong value |
 //! | `checker.rs`, `history.rs`, `written.rs` | the safety rules |
 //! | `tables.rs` | the check that a replica forgets what has ended |
@@ -83,6 +84,7 @@ mod busy;
 mod checker;
 mod clients;
 mod counts;
+mod decay;
 mod disk;
 mod endings;
 mod event;

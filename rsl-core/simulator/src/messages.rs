@@ -129,6 +129,7 @@ impl World<'_> {
     /// Checks a message that a replica sends, and hands it to the network.
     pub(super) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
         self.checker.sent(end.node, message)?;
+        self.check_offer(end, message)?;
         let Some(message) = &self.misreported(end, message) else { return Ok(()) };
         let announcement = self.process(end).and_then(|process| Some(process.identity.as_ref()?.0));
         if let Destination::Connection(connection) = to

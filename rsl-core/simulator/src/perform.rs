@@ -292,6 +292,7 @@ impl World<'_> {
             FileTask::StoreIdentity => self.store_identity(end),
             FileTask::CheckDirectory => {
                 let check = check_directory(&process.files, &process.state);
+                self.decay.note_directory_check(end);
                 self.handle(end, NodeEvent::DirectoryChecked(Some(check)))?;
                 self.rest(end);
             }

@@ -1,5 +1,6 @@
 //! What a seed determines: the cluster, its settings, the network's delays and losses, and the faults with their times.
 
+mod decay;
 mod defaults;
 mod durations;
 mod fault;
@@ -171,6 +172,10 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
+        Plan::of_profile(seed, profile).with_decay(profile)
+    }
+
+    fn of_profile(seed: u64, profile: Profile) -> Plan {
         let is_recommended = profile != Profile::Mixed && is_recommended(seed);
         if matches!(profile, Profile::Swarm | Profile::Releases) {
             return Plan::swarm(seed, is_recommended)

@@ -272,8 +272,15 @@ impl World<'_> {
             self.after(refusal, Event::TransferFails(end, fetch));
             return Ok(());
         };
+        self.rot_before_transfer(server, &request);
         let Some(serving) = self.process(server) else { return Ok(()) };
         let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
+        if let Message::FetchCheckpoint(header) = &request
+            && !bytes.is_empty()
+            && !bytes.starts_with(b"RSLRESUM")
+        {
+            self.note_sent_checkpoint(server, header.decree);
+        }
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         if let (Message::FetchCheckpoint(header), Some(serving)) = (&request, self.process(server))
@@ -357,7 +364,6 @@ impl World<'_> {
             self.transfer_fails(end, fetch);
             return Ok(());
         }
-        let wounded = self.nodes[source].disk.is_wounded();
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
         transfer.pieces += 1;
@@ -366,12 +372,6 @@ impl World<'_> {
             FetchKind::Votes => {
                 let records = match transfer.take_records() {
                     Ok(records) => records,
-                    Err(_) if wounded => {
-                        let outcome = FetchOutcome::VotesEnded { empty: transfer.records == 0 };
-                        process.transfers.remove(&fetch);
-                        self.give(end, EngineEvent::FetchEnded { fetch, outcome });
-                        return Ok(());
-                    }
                     Err(error) => {
                         let text = format!("stream of node {source}: {error}");
                         return Err(Violation::new("XFER-22", text));

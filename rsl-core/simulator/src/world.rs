@@ -47,6 +47,7 @@ pub(super) struct Conditions {
     pub(super) slow_execution: Instant,
     pub(super) hung_disk: Instant,
     pub(super) hung_execution: Instant,
+    pub(super) hung_save: Instant,
     pub(super) refuses_saves: Instant,
     pub(super) unelectable: Instant,
     pub(super) gate_closed: Instant,
@@ -163,6 +164,7 @@ pub(super) struct World<'a> {
     pub(super) other_set: Option<super::machine::Machine>,
     pub(super) changes: Vec<Change>,
     pub(super) operators: super::wishes::Operators,
+    pub(super) decay: super::decay::Decay,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
     /// The node that reports a wrong value, and which value that is.
@@ -204,6 +206,7 @@ impl<'a> World<'a> {
             other_set: None,
             changes: Vec::new(),
             operators: Default::default(),
+            decay: super::decay::Decay::new(plan.seed),
             requests: 0,
             consistent_reads: 0,
             misreport: None,
@@ -444,7 +447,8 @@ impl<'a> World<'a> {
     }
 
     fn happen(&mut self, event: Event) -> Check {
-        if let Some(until) = self.held_until(&event).filter(|until| *until > self.now) {
+        let held_until = self.held_until(&event).max(self.save_hangs_until(&event));
+        if let Some(until) = held_until.filter(|until| *until > self.now) {
             self.at(until, event);
             return Ok(());
         }

@@ -5,8 +5,10 @@
 //! record of a log is gone; the header of a checkpoint, which has no checksum, is changed; an older Prepare replaces a Prepare; the
 //! previous vote replaces the last vote of a log (a Prepare after it may be for a decree that was not accepted yet).
 
+use std::path::Path;
+
 use super::{Content, Rng, SimDisk, State};
-use crate::process::JOURNAL;
+use crate::process::{DIRECTORY, JOURNAL};
 use rsl_core_protocol::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
 
 pub(super) const PAGE_SIZE: usize = 512;
@@ -114,8 +116,13 @@ impl SimDisk {
         self.condition.lock().holes = allow;
     }
 
-    /// Damages a stored page while no process uses the disk. Returns a description, or `None` if there was nothing to damage.
+    /// Damages a stored page. Returns a description, or `None` if there was nothing to damage.
     pub(crate) fn harm(&self, harm: Harm, rng: &mut Rng) -> Option<String> {
+        self.harm_among(harm, |_| true, rng)
+    }
+
+    /// Like [`harm`](Self::harm), but spares the logs and checkpoints that `may_hit` does not allow.
+    pub(crate) fn harm_among(&self, harm: Harm, may_hit: impl Fn(FileName) -> bool, rng: &mut Rng) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
         for (path, &file) in &state.durable_names {
@@ -130,7 +137,7 @@ impl SimDisk {
                 length: length.min(content.durable.len()),
                 vote: None,
             };
-            match FileName::parse(&name) {
+            match FileName::parse(&name).filter(|name| may_hit(*name)) {
                 _ if harm == Harm::SmallFile => {
                     targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
                 }
@@ -215,10 +222,20 @@ impl SimDisk {
 
     /// Whether a file that is still in use has a bad page.
     pub(crate) fn has_damaged_file(&self) -> bool {
+        self.has_bad_page(is_used)
+    }
+
+    /// Whether this file of the member directory has a bad page.
+    pub(crate) fn is_damaged(&self, name: FileName) -> bool {
+        let path = Path::new(DIRECTORY).join(name.to_string());
+        self.has_bad_page(|state, file| state.names.get(&path) == Some(&file))
+    }
+
+    fn has_bad_page(&self, counts: impl Fn(&State, usize) -> bool) -> bool {
         let state = self.state();
         self.condition.lock().wounds.iter().any(|wound| match wound {
             Wound::Page { file, offset, bad, .. } => {
-                is_used(&state, *file)
+                counts(&state, *file)
                     && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
             }
             Wound::Holes { .. } => false,

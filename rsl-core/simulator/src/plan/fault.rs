@@ -48,6 +48,12 @@ pub(crate) enum Fault {
     SlowExecution { node: usize, lasts: Duration },
     /// The application hangs in one call.
     HangExecution { node: usize, lasts: Duration },
+    /// The application does not return from a save.
+    HangSave { node: usize, lasts: Duration },
+    /// A page of a log or a checkpoint goes bad while its member runs.
+    Rot { node: usize, harm: Harm },
+    /// A checkpoint or a log goes bad just before a member next sends such a file.
+    RotInTransfer { is_checkpoint: bool },
     /// The application declines to save.
     RefuseSaves { node: usize, lasts: Duration },
     /// The application declines to lead.
@@ -152,6 +158,8 @@ impl Fault {
         | Fault::Mute { node, .. }
         | Fault::SlowExecution { node, .. }
         | Fault::HangExecution { node, .. }
+        | Fault::HangSave { node, .. }
+        | Fault::Rot { node, .. }
         | Fault::RefuseSaves { node, .. }
         | Fault::Unelectable { node, .. }
         | Fault::CloseGate { node, .. }

@@ -191,7 +191,7 @@ impl Plan {
             service: Service { is_replicated, saves_aside: rng.chance(500), ..Service::default() },
             checks_changes: is_new,
             faults: Vec::new(),
-            ..Plan::new(seed, Profile::Ci)
+            ..Plan::of_profile(seed, Profile::Ci)
         }
         .with_defaults();
         plan.other_defaults = None;
