@@ -1,10 +1,11 @@
 //! `rsl verify`: checks a file or a member directory, including every checksum.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rsl_core::storage::{IdentityAtStart, Note, ToolDisk};
+use rsl_core::storage::tools::is_unchecked;
+use rsl_core::storage::{CheckpointReader, IdentityAtStart, Note, ToolDisk};
 use serde_json::json;
 
 use crate::common::output;
@@ -14,7 +15,8 @@ use crate::tool::inspect::{identity, store, write_problems};
 
 /// Check a log, a checkpoint, defunct.txt or a whole member directory, block checksums included.
 ///
-/// Prints nothing if everything is intact, except a note for a directory whose state is on disk: its store is not checked.
+/// Prints nothing if everything is intact, except a note for an unchecked backup, and for a directory whose
+/// state is on disk: its store is not checked.
 /// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains no replica files, or the
 /// file only points to a state on disk and so is no backup, with one line for each problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
@@ -24,6 +26,14 @@ pub struct Args {
     /// One JSON value instead of text.
     #[arg(long)]
     json: bool,
+}
+
+/// What to tell the operator about a file of `rsl backup --unchecked`. `None` for any other file.
+pub(crate) fn unchecked_note(path: &Path) -> Option<&'static str> {
+    let file = CheckpointReader::open(&ToolDisk::InPlace, path).ok()?;
+    is_unchecked(file.header()).then_some(
+        "this backup is unchecked: it has the state of one member, which may be wrong or out of date",
+    )
 }
 
 impl Args {
@@ -71,6 +81,7 @@ impl Args {
                 )
             }));
         }
+        let unchecked = unchecked_note(&self.path);
         if self.json {
             let mut value =
                 json!({ "ok": problems.is_empty(), "problems": problems.lines, "more": problems.more });
@@ -80,6 +91,9 @@ impl Args {
             if let Some(position) = pointer {
                 value["store"] = store::to_json(position);
             }
+            if unchecked.is_some() {
+                value["unchecked"] = true.into();
+            }
             writeln!(out, "{value}")?;
         } else {
             if let (Surveyed::Directory(_), Some(position)) = (&surveyed, pointer) {
@@ -88,6 +102,9 @@ impl Args {
                     "note: the checkpoint only points to a state on disk, at {position}. The store is not checked, and the \
                      directory is no backup without it"
                 )?;
+            }
+            if let Some(note) = unchecked {
+                writeln!(out, "note: {note}")?;
             }
             write_problems(&problems, out)?;
         }

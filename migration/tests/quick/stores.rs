@@ -68,21 +68,21 @@ impl DiskApplication for Sum {
 
 type Set = TestSet<OnDisk<Sum>>;
 
-fn block_on(test: impl Future<Output = ()>) {
+pub(crate) fn block_on(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
 }
 
 /// The exit code and the output.
-fn rsl(words: &[&str]) -> (Option<i32>, String) {
+pub(crate) fn rsl(words: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(RSL).args(words).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn json(words: &[&str]) -> Value {
+pub(crate) fn json(words: &[&str]) -> Value {
     serde_json::from_str(&rsl(&[words, &["--json"]].concat()).1).unwrap()
 }
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 

@@ -72,7 +72,8 @@ impl World<'_> {
             FileName::Checkpoint(found) => is_checkpoint && found == decree,
             _ => !is_checkpoint,
         };
-        if is_due && !self.is_healed() && !self.course.is_calm && self.rot(source.node, Harm::Flip, is_asked) {
+        if is_due && !self.is_healed() && !self.course.is_calm && self.rot(source.node, Harm::Flip, is_asked)
+        {
             self.decay.awaits_checkpoint = None;
         }
     }
@@ -111,5 +112,24 @@ impl World<'_> {
         let hangs = self.nodes[end.node].conditions.hung_save > self.now;
         let saves_in_place = matches!(self.process(end)?.work, Some(Work::Step(Step::Save(..))));
         (hangs && (saves_in_place || matches!(event, Event::SavedAside(_)))).then(|| self.now + POLL_INTERVAL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Profile, simulate};
+    use rsl_core_protocol::types::RareBranch;
+
+    /// [XFER-56] [XFER-57]
+    #[test]
+    fn a_damaged_checkpoint_and_a_long_wait_for_the_turn_end_well() {
+        for (seed, profile, branch) in [
+            (5080, Profile::Damage, RareBranch::CheckpointWithdrawn),
+            (6, Profile::Belonging, RareBranch::SavedOutOfTurn),
+        ] {
+            let outcome = simulate(seed, profile, None);
+            assert_eq!(outcome.violation, None, "seed {seed}");
+            assert!(outcome.rare[branch as usize] > 0, "seed {seed} does not reach {branch:?}");
+        }
     }
 }

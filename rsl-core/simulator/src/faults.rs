@@ -147,7 +147,7 @@ impl World<'_> {
                 let decree = self.checker.history.last_executed();
                 self.end(node)
                     .into_iter()
-                    .for_each(|end| self.give(end, EngineEvent::SaveCheckpoint(decree)));
+                    .for_each(|end| self.give(end, EngineEvent::OrderCheckpoint(decree)));
             }
             Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
             Fault::LoseStore { node, .. } if !self.may_lose(node) => self.skip(),

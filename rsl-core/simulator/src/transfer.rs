@@ -16,10 +16,10 @@ use rsl_core_node::{Action, NodeEvent, NodeState, Offer};
 use rsl_core_protocol::engine::{
     CheckpointInfo, Command, Event as EngineEvent, FetchId, FetchKind, FetchOutcome,
 };
-use rsl_core_protocol::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
+use rsl_core_protocol::format::{Record, RecordStream, StreamError};
 use rsl_core_protocol::types::{Decree, Instant, Position};
 use rsl_core_protocol::wire::Message;
-use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
+use rsl_core_storage::PublishError;
 
 /// The id of a transfer that the application has asked for. The engine's own ids never get that high.
 const APPLICATION_FETCH: FetchId = FetchId(u64::MAX);
@@ -95,48 +95,11 @@ impl Transfer {
 
 /// The answer of a replica's learn server. It is empty if the replica has nothing to give [XFER-3] [XFER-5].
 pub(super) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec<u8> {
-    match request {
-        _ if !state.serves(request.header()) => Vec::new(),
-        Message::FetchVotes(header) => votes(files, header.decree),
-        Message::FetchCheckpoint(header)
-            if state.service.serves_checkpoints()
-                && let Some((head, offset)) = files.rest_for(header) =>
-        {
-            let whole = checkpoint(files.directory(), header.decree);
-            [&head, whole.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default()].concat()
-        }
-        Message::FetchCheckpoint(header)
-            if files.is_current(header.decree) && state.service.serves_checkpoints() =>
-        {
-            checkpoint(files.directory(), header.decree)
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn votes(files: &Files, decree: Decree) -> Vec<u8> {
-    files.note_sending_votes(decree);
     let mut bytes = Vec::new();
-    for segment in files.index().segments(decree) {
-        let from = bytes.len();
-        bytes.resize(from + usize::try_from(segment.length).unwrap_or(0), 0);
-        if read_exact_at(&*segment.file, segment.offset, &mut bytes[from..]).is_err() {
-            bytes.truncate(from);
-            break;
-        }
+    if state.serves(request.header()) {
+        files.answer_fetch(state, request, &mut bytes, &|_, _| {}).expect("a vector takes all bytes");
     }
     bytes
-}
-
-fn checkpoint(directory: &Directory, decree: Decree) -> Vec<u8> {
-    let read = |file: &dyn DiskFile| {
-        let mut bytes = vec![0; usize::try_from(file.size()?).unwrap_or(0)];
-        read_exact_at(file, 0, &mut bytes)?;
-        std::io::Result::Ok(bytes)
-    };
-    let path = directory.path().join(FileName::Checkpoint(decree).to_string());
-    let opened = directory.disk().open(&path, OpenMode::Read);
-    opened.and_then(|file| read(&*file)).unwrap_or_default()
 }
 
 impl World<'_> {

@@ -52,10 +52,6 @@ impl Disk for Held {
         OsDisk::adopt_unless_directory(self.open_with(path, flags)?, mode)
     }
 
-    fn open_to_send(&self, path: &Path) -> io::Result<File> {
-        self.open_with(path, OFlags::RDONLY)
-    }
-
     /// Resolves `path` through `/proc/thread-self`. `/proc/self` would refer to the main thread, which may have exited.
     fn real_path(&self, path: &Path) -> PathBuf {
         let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));

@@ -202,9 +202,13 @@ impl LogIndex {
         self.older.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Also serves `logs`, which directly precede the oldest indexed file. From now on, every file is served until it is deleted.
-    pub(super) fn serve_older(&self, logs: VecDeque<IndexedLog>) {
-        *self.older() = Some(logs);
+    /// Also serves `logs`, which directly precede the file `oldest`. From now on, every file is served until
+    /// it is deleted. Does nothing if `oldest` has left the index, because a gap would follow `logs`.
+    pub(super) fn serve_older(&self, logs: VecDeque<IndexedLog>, oldest: Decree) {
+        let files = self.read();
+        if files.front().is_none_or(|log| log.name == oldest) {
+            *self.older() = Some(logs);
+        }
     }
 
     /// Returns the old log files that are kept only for other members to catch up from, oldest first.

@@ -36,7 +36,7 @@ impl Directory {
             logs.push_front(log);
             next = Some(first);
         }
-        index.serve_older(logs);
+        index.serve_older(logs, oldest);
     }
 
     fn first_vote(&self, name: Decree) -> Option<Vote> {

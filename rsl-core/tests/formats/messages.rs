@@ -73,6 +73,8 @@ fn administration_keeps_its_bytes() {
         ("transfer", Request::Transfer(id)),
         ("checkpoint", Request::Checkpoint(decree)),
         ("backup", Request::Backup),
+        ("unchecked backup", Request::UncheckedBackup(500)),
+        ("written bytes", Request::WrittenBytes),
         ("copy checkpoint", Request::CopyCheckpoint(decree)),
         ("state", Request::State(decree)),
         ("copy", Request::Copy { at_least: Some(decree), pause_ms: 500, is_spare: true }),
@@ -108,6 +110,7 @@ fn administration_keeps_its_bytes() {
         ("not primary", Answer::NotPrimary),
         ("failed", Answer::Failed("why".into())),
         ("file", Answer::File(1536)),
+        ("written bytes", Answer::WrittenBytes(1536)),
         ("state", Answer::State(decree, 3, members)),
         ("findings", Answer::Findings(Box::new(findings))),
     ] {

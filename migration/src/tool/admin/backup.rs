@@ -4,24 +4,23 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::node::files::Watch;
-use rsl_core::replica::{Copying, check_backup_path, write_backup, write_state_backup};
-use rsl_core::storage::tools::Exactly;
+use rsl_core::replica::{
+    Copying, check_backup_path, write_backup, write_state_backup, write_unchecked_backup,
+};
+use rsl_core::storage::tools::{Exactly, is_unchecked, require_new_file};
 use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
+use super::savers::{READY_TIMEOUT, must_not_save, save, save_at_any, saver};
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step};
 use super::{Common, Done, line, member_id};
-
-/// How long a secondary may take to become ready, as after an election.
-const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -70,22 +69,14 @@ impl CheckpointArgs {
         if let Some(id) = self.on {
             return save(set, id, decree, true);
         }
-        let mut attempts = set.members.nodes.len().max(1);
-        loop {
-            let saver = match primary {
-                Primary::Ours(primary) => saver(set, Some(primary))
-                    .map_err(|why| format!("{why}; --on {} has the primary save", primary.id())),
-                Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
-                    format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")
-                }),
-            }?;
-            attempts -= 1;
-            match save(set, saver, decree, false) {
-                // A member that has gone silent is not chosen again.
-                Err(why) if attempts > 0 && set.contact(saver).is_err() => set.progress(why),
-                saved => return saved,
-            }
-        }
+        let saver = match primary {
+            Primary::Ours(primary) => saver(set, Some(primary))
+                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id())),
+            Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
+                format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")
+            }),
+        }?;
+        save_at_any(set, saver, decree)
     }
 }
 
@@ -123,58 +114,6 @@ fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
     })
 }
 
-/// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
-/// replicates them, so the primary's state may hold changes that are never committed.
-fn must_not_save(member: &Contact) -> bool {
-    member.leads() && member.said.members.voters().count() > 1
-}
-
-/// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
-fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
-    set.wait(READY_TIMEOUT, |set| {
-        let others: Vec<Contact> = set.survey().into_values().flatten().filter(|other| !other.leads()).collect();
-        let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
-        let ready = open.iter().filter(|other| other.said.unready.is_empty());
-        let sole_voter = primary.filter(|primary| !must_not_save(primary));
-        match (ready.max_by_key(|other| other.said.checkpoint).copied().or(sole_voter), open.first()) {
-            (Some(member), _) => Ok(Step::Done(member.id())),
-            (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
-            (None, None) => {
-                // The primary's refusal usually has the same cause, and tells the operator what to do.
-                if let Some(member) = primary.or(others.first()) {
-                    member.entrance_for(&Request::Checkpoint(member.said.passed))?;
-                }
-                Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
-                     replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
-                    .to_owned())
-            }
-        }
-    })
-}
-
-/// Has a member save the state after `decree` or a later one, and waits for that.
-fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Contact, String> {
-    let decree = decree.max(Decree(1));
-    set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
-    set.wait(set.timeout, |set| {
-        let member = set.contact(id)?;
-        if member.said.checkpoint >= decree {
-            return Ok(Step::Done(member));
-        }
-        if must_not_save(&member) && !is_named {
-            return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
-        }
-        // The request is repeated, because a save that was due earlier may have replaced it.
-        member.command(&Request::Checkpoint(decree))?;
-        Ok(Step::Waits(match member.said.unready.as_str() {
-            "" => format!(
-                "member {id} has not saved yet; if its application declines or fails, its log says so"
-            ),
-            why => format!("member {id} has not saved yet, and is not ready: {why}"),
-        }))
-    })
-}
-
 /// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary copies a secondary's.
 pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
     if !must_not_save(primary) {
@@ -182,7 +121,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
     }
     if set.survey().values().flatten().all(|member| member.said.checkpoint == Decree::ZERO) {
         let saver = saver(set, Some(primary))?;
-        save(set, saver, primary.said.passed, false)?;
+        save_at_any(set, saver, primary.said.passed)?;
     }
     set.progress("the primary copies a checkpoint");
     set.wait(set.timeout, |set| {
@@ -199,7 +138,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 /// Copy the state of a running set to a file.
 ///
 /// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. If the
-/// copy stands still, another secondary is asked too, unless --on names the member. Exit code 0: written; 1: not.
+/// save or the copy fails or stands still, another secondary is asked too, unless --on names the member. Exit code 0: written; 1: not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
     #[command(flatten)]
@@ -209,26 +148,48 @@ pub(crate) struct BackupArgs {
     /// Copy the newest checkpoint that there is. That needs no majority, and lacks the later requests.
     #[arg(long)]
     existing: bool,
+    /// Copy the present state of MEMBER, or of the member that --on names, even if no digest confirms it. That
+    /// needs no majority and takes no checkpoint. FILE must be new, and is marked as unchecked.
+    #[arg(long, conflicts_with = "existing")]
+    unchecked: bool,
 }
 
 impl BackupArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
-            check_backup_path(&self.file).map_err(|error| format!("{}: {error}", self.file.display()))?;
-            let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
+            let file = self.file.display();
+            check_backup_path(&self.file).map_err(|error| format!("{file}: {error}"))?;
+            let source = if self.unchecked {
+                require_new_file(&ToolDisk::InPlace, &self.file)
+                    .map_err(|error| format!("{file}: {error}"))?;
+                set.contact(self.checkpoint.on.unwrap_or(set.named()))?
+            } else if self.existing {
+                self.newest(set)?
+            } else {
+                self.checkpoint.take(set)?
+            };
             let (member, decree) = self.copy(set, &source)?;
-            let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
+            let size = std::fs::metadata(&self.file).map_or(0, |file| file.len());
             // The decree is read from the file, because two copies may have finished at the same moment.
-            let decree = CheckpointReader::open(&ToolDisk::InPlace, &self.file).map_or(decree, |file| file.header().executed);
-            let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string() });
-            Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
+            let written = CheckpointReader::open(&ToolDisk::InPlace, &self.file);
+            let decree = written.as_ref().map_or(decree, |file| file.header().executed);
+            let mut fields = json!({
+                "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string()
+            });
+            let state = if written.map_or(self.unchecked, |file| is_unchecked(file.header())) {
+                fields["unchecked"] = true.into();
+                format!("the unchecked state of member {member}")
+            } else {
+                "the state".to_owned()
+            };
+            Ok(Done(line(format_args!("{file} has {state} after decree {decree}")), fields))
         })
     }
 
     /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica would [XFER-52].
     fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
         let others = set.members.nodes.iter().map(|node| node.id);
-        let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none());
+        let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none() && !self.unchecked);
         let (mut left, mut failures) = (Vec::from_iter([first.id()].into_iter().chain(others)), Vec::new());
         let fetch = |id, watch: &Watch| self.fetch(set, &self.prepare(set, id, first)?, watch);
         std::thread::scope(|scope| {
@@ -283,17 +244,23 @@ impl BackupArgs {
         ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}")
             .into_iter()
             .for_each(|style| bar.set_style(style));
-        let mut stream = watch.reader(member.open_backup()?);
-        let written = match watch.receive_answer(&mut stream)? {
+        let mut stream = watch.reader(member.open_backup(self.unchecked)?);
+        let answer = watch.receive_answer(&mut stream).map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof if self.unchecked => {
+                io::Error::other("it does not answer: --unchecked needs release 1.3.0 or later there")
+            }
+            _ => error,
+        });
+        let written = match answer? {
             Answer::File(size) => {
                 bar.set_length(size);
                 write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file)
             }
-            Answer::State(decree, number, members) => write_state_backup(
-                (decree, number, members),
-                |into| watch.receive_state(&mut bar.wrap_read(stream), into),
-                &self.file,
-            ),
+            Answer::State(decree, number, members) => {
+                let write = if self.unchecked { write_unchecked_backup } else { write_state_backup };
+                let state = |into: &mut dyn io::Write| watch.receive_state(&mut bar.wrap_read(stream), into);
+                write((decree, number, members), state, &self.file)
+            }
             Answer::Failed(why) => return Err(io::Error::other(why)),
             _ => return Err(io::Error::other("it has sent no file")),
         };

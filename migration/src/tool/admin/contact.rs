@@ -157,10 +157,21 @@ impl Contact {
     }
 
     /// Asks for a backup, and returns the stream with the answer and the data.
-    pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
+    pub(super) fn open_backup(&self, is_unchecked: bool) -> io::Result<Box<dyn Read>> {
         let timeouts = LearnTimeouts::default();
-        let request = Request::copy(None, timeouts.receive, false);
+        let request = match Request::copy(None, timeouts.receive, false) {
+            Request::Copy { pause_ms, .. } if is_unchecked => Request::UncheckedBackup(pause_ms),
+            request => request,
+        };
         self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
+    }
+
+    /// How many bytes of checkpoints the member has written. Releases before 1.3.0 do not answer.
+    pub(super) fn written_bytes(&self) -> Option<u64> {
+        match self.place.with(|way| admin::ask(way, &Request::WrittenBytes, QUERY_TIMEOUT)) {
+            Ok((Answer::WrittenBytes(count), _)) => Some(count),
+            _ => None,
+        }
     }
 
     /// The present and the wanted members of the set. `None` if the replica does not answer, as a release without wishes does not.

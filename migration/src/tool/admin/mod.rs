@@ -9,6 +9,7 @@ mod member;
 mod relocate;
 mod repair;
 mod restore;
+mod savers;
 mod set;
 mod skip;
 mod wish;

@@ -13,6 +13,7 @@ use super::{Done, finish, line, member_id};
 use crate::common::member::{Member, MemberList};
 use crate::common::text_input::Moment;
 use crate::common::text_input::values::warn_about;
+use crate::tool::verify::unchecked_note;
 
 /// Make the directories of a new set from a backup.
 ///
@@ -52,10 +53,16 @@ pub(crate) struct RestoreArgs {
 impl RestoreArgs {
     pub(crate) fn run(self) -> ExitCode {
         let nodes = self.members.0.iter().map(Member::node).collect::<Result<_, _>>();
-        let done = nodes.and_then(|nodes| match &self.logs {
+        let mut done = nodes.and_then(|nodes| match &self.logs {
             Some(logs) => self.restore_with_logs(logs, nodes),
             None => self.restore(nodes),
         });
+        if let Ok(Done(text, fields)) = &mut done
+            && let Some(note) = unchecked_note(&self.file)
+        {
+            *text = format!("{text}\nwarning: {note}");
+            fields["unchecked"] = true.into();
+        }
         finish("restore", self.json, done)
     }
 

@@ -1,11 +1,11 @@
 //! Answers a learn request: a status, a part of the log, or a checkpoint.
 
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::net::{Shutdown, SocketAddrV4, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::client::{nonzero_timeout, send};
-use super::server::{LearnSettings, LearnSource, Segment};
+use super::server::{LearnSettings, LearnSource};
 use super::transfer_limit::TransferLimit;
 use crate::address::real_ip;
 use crate::admin::{Caller, Requester};
@@ -14,7 +14,7 @@ use crate::tls::Session;
 use crate::wire::{LaneAddress, Message, admin, lane_trailer};
 
 /// The number of bytes that are read and sent at a time.
-const CHUNK: usize = 128 * 1024;
+pub(super) const CHUNK: usize = 128 * 1024;
 
 /// A request on the learn port, from a member or from an administration tool.
 #[derive(Debug)]
@@ -93,24 +93,18 @@ pub(super) fn answer(
             return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
         }
     };
-    let mut head = None;
-    let segments: Box<dyn Iterator<Item = Segment>> = match message {
+    let is_fetch = match message {
         Message::StatusQuery(query) => {
             if let Some(response) = source.status(query, remote) {
                 send(stream, tls.as_deref_mut(), &response)?;
             }
-            Box::new(std::iter::empty())
+            false
         }
         Message::FetchVotes(header) | Message::FetchCheckpoint(header) if !source.serves(header) => {
             tracing::debug!(%remote, request = %message.kind(), "learn request refused");
-            Box::new(std::iter::empty())
+            false
         }
-        Message::FetchVotes(header) => source.each_of_votes(header.decree),
-        Message::FetchCheckpoint(header) => {
-            let rest;
-            (head, rest) = source.rest_of_checkpoint(header).unzip();
-            Box::new(rest.or_else(|| source.checkpoint(header.decree)).into_iter())
-        }
+        Message::FetchVotes(_) | Message::FetchCheckpoint(_) => true,
         // The remaining message types are not valid requests on the learn port [WIRE-32].
         Message::Vote(_)
         | Message::VoteAccepted(_)
@@ -122,24 +116,17 @@ pub(super) fn answer(
         | Message::DefunctConfiguration(_)
         | Message::Join(_)
         | Message::JoinRequest(_)
-        | Message::Bootstrap(_) => Box::new(std::iter::empty()),
+        | Message::Bootstrap(_) => false,
     };
-    let mut sent = 0;
     let mut way = Way { stream, tls, lane: None };
     if let (Some(offered), Some(lanes)) = (lane, source.lanes()) {
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
-    for segment in segments {
-        // Notify `source` of a checkpoint transfer only if the client can resume transfers. Such a client runs this library, and puts the
-        // set's identity into the request's `checksum` field, which is otherwise zero.
-        let lent = Some(message.header())
-            .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
-        lent.into_iter().for_each(|header| source.note_sending(header.decree, None));
-        let begun = head.take().map_or(Ok(()), |head| way.send(&head));
-        let ended = begun.and_then(|()| send_segment(&mut way, segment, time_limit, &mut sent));
-        lent.into_iter().for_each(|header| source.note_sending(header.decree, Some(ended.is_ok())));
-        ended?;
+    let mut into = Limited { way: &mut way, time_limit, sent: 0, idle_since: Instant::now() };
+    if is_fetch {
+        source.answer_fetch(message, &mut into)?;
     }
+    let sent = into.sent;
     way.finish()?;
     tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
     // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy client would then drop the last
@@ -165,7 +152,7 @@ fn answer_tool(
     way.stream.shutdown(Shutdown::Write)
 }
 
-/// A writer that enforces the time limit of a transfer. Time spent in the application between two writes is not counted.
+/// A writer that enforces the time limit of a transfer. The time between two writes is not counted.
 struct Limited<'a, 'b> {
     way: &'a mut Way<'b>,
     time_limit: TransferLimit,
@@ -189,29 +176,4 @@ impl io::Write for Limited<'_, '_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Sends a part of a file in chunks while `time_limit` allows it. If the file has become shorter, the answer ends there.
-fn send_segment(
-    way: &mut Way<'_>,
-    mut segment: Segment,
-    time_limit: TransferLimit,
-    sent: &mut u64,
-) -> io::Result<()> {
-    segment.file.seek(SeekFrom::Start(segment.offset))?;
-    let mut left = segment.length;
-    let mut chunk = vec![0; usize::try_from(left).map_or(CHUNK, |left| left.min(CHUNK))];
-    while left > 0 {
-        if !time_limit.allows(*sent) {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
-        }
-        if let Ok(left) = usize::try_from(left) {
-            chunk.truncate(left);
-        }
-        segment.file.read_exact(&mut chunk)?;
-        way.send(&chunk)?;
-        left -= chunk.len() as u64;
-        *sent += chunk.len() as u64;
-    }
-    Ok(())
 }

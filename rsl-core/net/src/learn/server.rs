@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::acceptor::Acceptor;
+use super::answer::CHUNK;
 use crate::Waker;
 use crate::admin::{Caller, Requester};
 use crate::lane::Lanes;
@@ -22,7 +23,7 @@ use crate::threads::event_loop::{self, Place, Turn};
 use crate::threads::{Workers, catch_panic};
 use crate::tls::Tls;
 use crate::types::{Decree, MemberId};
-use crate::wire::{Header, admin};
+use crate::wire::{Header, Message, admin};
 
 /// The longest wait for the connection threads when the server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,26 +85,33 @@ pub trait LearnSource: Send + Sync + 'static {
     /// Returns the log segments to send, from `decree` to the end of the last log file that the replica serves. They start in the oldest
     /// served file that contains `decree`. If that file has several entries for `decree`, they start at the last one. The result is empty
     /// if no served file contains `decree` [WIRE-35].
-    fn votes(&self, decree: Decree) -> Vec<Segment>;
-
-    /// Like [`votes`](Self::votes), but opens each file only when the iterator reaches it, so that a long log does not exhaust the file
-    /// descriptors.
-    fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
-        Box::new(self.votes(decree).into_iter())
+    fn votes(&self, _decree: Decree) -> Vec<Segment> {
+        Vec::new()
     }
 
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
-    fn checkpoint(&self, decree: Decree) -> Option<Segment>;
-
-    /// Handles a request to resume a checkpoint transfer. Returns a 16-byte prefix and the rest of the file. The prefix is sent in place of
-    /// the part that the client already has [XFER-55].
-    fn rest_of_checkpoint(&self, _request: &Header) -> Option<([u8; 16], Segment)> {
+    fn checkpoint(&self, _decree: Decree) -> Option<Segment> {
         None
     }
 
-    /// Called when a checkpoint transfer starts, and again when it ends. `_is_whole` is `None` at the start. At the end, it tells whether
-    /// the whole checkpoint was sent.
-    fn note_sending(&self, _decree: Decree, _is_whole: Option<bool>) {}
+    /// Writes the answer to a FetchVotes or a FetchCheckpoint. By default, that is the unverified bytes of
+    /// [`votes`](Self::votes) or [`checkpoint`](Self::checkpoint).
+    ///
+    /// # Errors
+    /// When the connection fails, or the answer cannot be completed.
+    fn answer_fetch(&self, request: &Message, into: &mut dyn io::Write) -> io::Result<()> {
+        let segments = match request {
+            Message::FetchVotes(header) => self.votes(header.decree),
+            _ => Vec::from_iter(self.checkpoint(request.header().decree)),
+        };
+        for Segment { mut file, offset, length } in segments {
+            file.seek(SeekFrom::Start(offset))?;
+            if io::copy(&mut BufReader::with_capacity(CHUNK, file.take(length)), into)? < length {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(())
+    }
 
     /// Returns whether to serve this FetchVotes or FetchCheckpoint request. By default, all requests are served.
     fn serves(&self, _request: &Header) -> bool {

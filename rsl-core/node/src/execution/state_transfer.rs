@@ -48,9 +48,17 @@ pub enum Recipient {
     Spare(Decree),
     /// The requester is making a backup. It also reads the list of members from the reply.
     Backup,
+    /// Like `Backup`, but the operator also takes a state that has matched no digest [XFER-57].
+    UncheckedBackup,
 }
 
 impl Recipient {
+    /// Whether the state goes into a file, and not to a member.
+    #[must_use]
+    pub const fn is_backup(self) -> bool {
+        matches!(self, Recipient::Backup | Recipient::UncheckedBackup)
+    }
+
     /// The member that has sent this request. `None` for a request of another kind.
     #[must_use]
     pub const fn member(request: &Request) -> Option<Recipient> {
@@ -128,23 +136,23 @@ impl<'a> Executor<'a> {
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
             Recipient::Member(at_least) | Recipient::Spare(at_least) => at_least,
-            Recipient::Backup => Decree::ZERO,
+            Recipient::Backup | Recipient::UncheckedBackup => Decree::ZERO,
         };
-        if !state.offers_state() {
+        if !state.offers_state() && recipient == Recipient::UncheckedBackup {
+            return Err(refused("no check holds back the checkpoints of its service: leave out --unchecked"));
+        } else if !state.offers_state() {
             return Err(refused("its state is not on disk"));
         } else if !driver.is_running() || state.failure().is_some() || state.stored.is_torn() {
             return Err(refused("it does not run"));
         } else if state.progress.lacks_state() {
             return Err(refused("it has to copy a state itself"));
-        } else if recipient != Recipient::Backup
-            && state.service.verdict().is_some_and(|verdict| verdict.stops)
-        {
+        } else if !recipient.is_backup() && state.service.verdict().is_some_and(|verdict| verdict.stops) {
             return Err(refused("its state contradicts the log"));
-        } else if !state.service.may_give_state() {
+        } else if recipient != Recipient::UncheckedBackup && !state.service.may_give_state() {
             return Err(refused("its state has yet to match an agreed digest"));
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
-        } else if recipient == Recipient::Backup && decree > state.progress.executed() {
+        } else if recipient.is_backup() && decree > state.progress.executed() {
             // The state is ahead of the last executed decree, but the backup stores the members as of that decree. That is correct only if
             // no membership change lies between the two.
             //
@@ -209,7 +217,7 @@ impl<'a> Executor<'a> {
                 tracing::info!(%decree, "the application's state is sent");
                 let (number, members) = (configuration.number, (*configuration.members).clone());
                 let withdrawn = self.state.service.applied.lock().agreement.withdrawn_build();
-                send(match withdrawn.filter(|_| recipient != Recipient::Backup) {
+                send(match withdrawn.filter(|_| !recipient.is_backup()) {
                     Some(version) => Answer::RolledBackState(decree, number, members, version),
                     None => Answer::State(decree, number, members),
                 })?;

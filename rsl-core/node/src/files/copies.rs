@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::types::{Ballot, Decree, MemberId};
 use rsl_core_protocol::wire::Header;
-use rsl_core_storage::{CopyRequest, OpenMode, PartialCopy, PublishError, continuation, copy_checkpoint};
+use rsl_core_storage::{CopyRequest, DiskFile, PartialCopy, PublishError, continuation, copy_checkpoint};
 
 use super::Files;
 
@@ -123,20 +123,17 @@ impl Files {
     }
 
     /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which sending continues.
-    pub fn rest_for(&self, request: &Header) -> Option<([u8; 16], u64)> {
+    pub(super) fn rest_for(&self, request: &Header, file: &dyn DiskFile) -> Option<([u8; 16], u64)> {
         let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
             && Some(request.decree) <= self.current_checkpoint();
-        let file = is_asked.then(|| {
-            self.directory.disk().open(&self.checkpoint_path(request.decree), OpenMode::Read).ok()
-        })??;
-        continuation(&*file, u64::from(request.configuration) << 32 | u64::from(request.ballot.id)).ok()
+        if !is_asked {
+            return None;
+        }
+        continuation(file, u64::from(request.configuration) << 32 | u64::from(request.ballot.id)).ok()
     }
 
     /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.
     pub fn note_sending(&self, decree: Decree, news: Sending) {
-        if news != Sending::Begins {
-            self.note_sent_checkpoint(decree);
-        }
         let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
         let (running, until) = lent.entry(decree).or_default();
         *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };

@@ -1,20 +1,24 @@
 //! The files of a running replica other than its open log: saves and copies checkpoints, and deletes old files.
 
 mod copies;
+mod damage;
 mod journal;
 mod pacing;
 mod presence;
 mod read_once;
 mod room;
 mod scrub;
+mod sending;
 mod state_stream;
+#[cfg(test)]
+mod transfer_tests;
 mod watch;
 mod way_back;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -56,6 +60,10 @@ pub struct Files {
     log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
+    /// The current checkpoint at startup.
+    loaded: Option<Decree>,
+    /// An operator's repair was under way at startup, so `loaded` may hold a state that was given up.
+    pub(crate) starts_under_repair: bool,
     /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart would skip them again.
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
@@ -70,11 +78,13 @@ pub struct Files {
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
     way_back: Mutex<Option<way_back::WayBack>>,
-    has_sent_way_back: AtomicBool,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
-    /// The checkpoints in which the last check has found damage.
-    damaged_checkpoints: Mutex<Vec<Decree>>,
+    damage: Mutex<damage::Damage>,
+    /// The number of files that the last scrub could not read.
+    unreadable: AtomicU64,
+    /// The bytes that saves and copies of checkpoints have written since startup.
+    written: AtomicU64,
     /// The newest contents for the identity file, and a lock for writing it, so that older contents never overwrite newer ones.
     identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
 }
@@ -170,7 +180,6 @@ impl Files {
             let name = FileName::Checkpoint(decree);
             Some((decree, listing.size(name), UNIX_EPOCH.checked_add(listing.modified(name)?)?))
         });
-        let checkpoint = AtomicU64::new(checkpoint.map_or(NO_CHECKPOINT, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
         Files {
             copies: copies::Copies::new(directory.partial_copy()),
@@ -179,7 +188,9 @@ impl Files {
             settings,
             timer,
             log_time: Arc::default(),
-            checkpoint,
+            checkpoint: AtomicU64::new(checkpoint.map_or(NO_CHECKPOINT, |decree| decree.0)),
+            loaded: checkpoint,
+            starts_under_repair: false,
             skipped,
             checkpoints,
             has_members: false,
@@ -187,9 +198,10 @@ impl Files {
             history_beside: None,
             chain: Mutex::default(),
             way_back: Mutex::default(),
-            has_sent_way_back: AtomicBool::new(false),
             scrubbing: Mutex::default(),
-            damaged_checkpoints: Mutex::default(),
+            damage: Mutex::default(),
+            unreadable: AtomicU64::new(0),
+            written: AtomicU64::new(0),
             identity: Default::default(),
         }
     }
@@ -221,6 +233,12 @@ impl Files {
     pub fn set_checkpoint(&self, decree: Decree) {
         let newer = |known: u64| (known == NO_CHECKPOINT || decree.0 > known).then_some(decree.0);
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
+        let name = FileName::Checkpoint(decree);
+        // A newer build may have saved the file that replaces a damaged one. The next clean-up finds out.
+        if self.is_damaged(name) && self.way_back_checkpoint() == Some(decree) {
+            self.set_way_back(None);
+        }
+        self.note_intact(name);
     }
 
     /// The newest checkpoint that the replica has loaded, saved or copied since it started.
@@ -230,12 +248,22 @@ impl Files {
 
     /// Whether other replicas may copy the checkpoint of this decree.
     pub fn is_current(&self, decree: Decree) -> bool {
-        self.checkpoint.load(Ordering::SeqCst) == decree.0 || self.way_back_checkpoint() == Some(decree)
+        self.checkpoint.load(Ordering::SeqCst) == decree.0
+            || self.way_back_checkpoint() == Some(decree)
+            || self
+                .substitute()
+                .is_some_and(|offer| offer.checkpointed_decree == decree && offer.checkpoint_size > 0)
     }
 
     /// Returns the newest checkpoint, and statistics about the checkpoints since startup.
     pub fn checkpoints(&self) -> Checkpoints {
-        *self.checkpoints.lock()
+        let damaged_files = self.count_damaged() + self.unreadable.load(Ordering::Relaxed);
+        Checkpoints { damaged_files, ..*self.checkpoints.lock() }
+    }
+
+    /// The bytes that saves and copies of checkpoints have written since startup.
+    pub fn written_bytes(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
     }
 
     /// The position of each vote in the logs.

@@ -34,6 +34,7 @@ pub(super) struct Chain {
 /// Checks the directory, and records the application's progress there. It waits for the disk, so the loop must not call it.
 pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> {
     state.service.execution_record.write_progress(&state.progress);
+    files.review_damage();
     files.check_way_back();
     let (directory, checkpoint) = (files.directory(), files.current_checkpoint());
     Box::new(DirectoryCheck {

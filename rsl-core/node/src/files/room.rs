@@ -1,6 +1,7 @@
 //! Keeps disk space free for the log: deletes old checkpoints and logs before a write fails for lack of space.
 
 use std::io::{self, Read, Write};
+use std::sync::atomic::Ordering;
 
 use super::Files;
 
@@ -51,6 +52,7 @@ pub(super) struct MakingRoom<'a, T> {
 
 impl<T> MakingRoom<'_, T> {
     fn count(&mut self, bytes: usize) {
+        self.files.written.fetch_add(bytes as u64, Ordering::Relaxed);
         self.unchecked += bytes;
         if self.unchecked >= SPACE_CHECK_BYTES {
             self.unchecked = 0;

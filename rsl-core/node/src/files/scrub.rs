@@ -1,15 +1,15 @@
 //! Periodically rereads all files of a running replica, so that damage is found while other members can still repair it.
 
-use std::io::{self, Read as _};
-use std::path::PathBuf;
+use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::pacing::RateLimited;
+use super::sending::{SendError, send_checkpoint, send_log};
 use super::{Files, Timer};
-use rsl_core_protocol::format::{FileName, LogScanner, ReadAt, Step};
-use rsl_core_protocol::types::{Decree, Instant};
-use rsl_core_storage::{CheckpointReader, DiskFile, Listing, OpenMode};
+use rsl_core_protocol::format::FileName;
+use rsl_core_protocol::types::Instant;
+use rsl_core_storage::{DiskFile, Listing};
 
 /// How fast the files are read, in bytes per second.
 const SCRUB_RATE: u64 = 8 << 20;
@@ -37,83 +37,29 @@ impl Schedule {
     }
 }
 
-/// A rate-limited reader for a log file. It stops reading when the replica stops.
-struct Slow<'a> {
-    file: Arc<dyn DiskFile>,
+/// A receiver that drops the bytes at the rate of a scrub. It fails when the replica stops.
+struct SlowSink<'a> {
     timer: &'a dyn Timer,
     is_running: &'a dyn Fn() -> bool,
 }
 
-impl ReadAt for Slow<'_> {
-    fn size(&self) -> io::Result<u64> {
-        self.file.size()
+impl Write for SlowSink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !(self.is_running)() {
+            return Err(io::Error::other("the replica ends"));
+        }
+        // A short pause does not delay a shutdown.
+        let count = bytes.len().min(512 << 10);
+        self.timer.sleep(Duration::from_secs_f64(count as f64 / SCRUB_RATE as f64));
+        Ok(count)
     }
 
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(offset, into)?;
-        let mut left = Duration::from_secs(1).mul_f64(count as f64 / SCRUB_RATE as f64);
-        while !left.is_zero() && (self.is_running)() {
-            // Sleep in short intervals, so that a long pause does not delay a shutdown.
-            let pause = left.min(Duration::from_millis(100));
-            self.timer.sleep(pause);
-            left -= pause;
-        }
-        Ok(count)
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
 impl Files {
-    /// Looks for damage in the checkpoints, and in the durable part of the logs. Ends early when the replica ends.
-    fn find_damage(&self, is_running: &dyn Fn() -> bool) -> Vec<(PathBuf, String)> {
-        let mut damaged = Vec::new();
-        let mut note =
-            |path: PathBuf, found: Result<(), String>| damaged.extend(found.err().map(|text| (path, text)));
-        for log in self.index().older_files().into_iter().chain(self.index().files()) {
-            let path = self.directory().file(FileName::Log(log.name));
-            let found = self.check_log(is_running, log.name, log.len);
-            if found.is_err() {
-                self.index().drop_older(log.name);
-            }
-            note(path, found);
-        }
-        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        let mut damaged_checkpoints = Vec::new();
-        for decree in listing.checkpoints {
-            let path = self.checkpoint_path(decree);
-            let found = self.check_checkpoint(is_running, decree);
-            if found.is_err() {
-                damaged_checkpoints.push(decree);
-            }
-            note(path, found);
-        }
-        *self.damaged_checkpoints.lock() = damaged_checkpoints;
-        damaged
-    }
-
-    fn check_log(&self, is_running: &dyn Fn() -> bool, name: Decree, length: u64) -> Result<(), String> {
-        let Some(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
-        let slow = Slow { file, timer: &*self.timer, is_running };
-        let mut scanner = LogScanner::within(&slow, 0, length);
-        while is_running() {
-            match scanner.step() {
-                Ok(Step::Record { .. }) => {}
-                Ok(Step::End(end)) if end.offset == length => break,
-                Ok(Step::End(end)) => return Err(format!("offset {}: a damaged record", end.offset)),
-                Err(fault) => return Err(fault.to_string()),
-            }
-        }
-        Ok(())
-    }
-
-    fn check_checkpoint(&self, is_running: &dyn Fn() -> bool, decree: Decree) -> Result<(), String> {
-        let Some(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
-        let reader = CheckpointReader::new(file).map_err(|error| error.to_string())?;
-        let mut slow = RateLimited::new(reader, SCRUB_RATE, &*self.timer);
-        let mut piece = vec![0; 64 << 10];
-        while is_running() && slow.read(&mut piece).map_err(|error| error.to_string())? > 0 {}
-        Ok(())
-    }
-
     /// Opens a file and evicts it from the page cache, so that reads come from the device. Returns `None` if the file cannot be opened.
     /// That does not count as damage, because the process may only have run out of file descriptors.
     fn open_from_device(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
@@ -123,7 +69,7 @@ impl Files {
                 tracing::warn!(path = %path.display(), %error, "this file cannot be opened, so it is not checked for damage");
             }
         };
-        let file = self.directory().disk().open(&path, OpenMode::Read).inspect_err(report).ok()?;
+        let file = self.open(name).inspect_err(report).ok()?;
         file.leave_cache();
         Some(file)
     }
@@ -134,17 +80,37 @@ impl Files {
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
         // The previous check may still be running, because reading very large files can take longer than a day.
         let Some(_reading) = self.scrubbing.try_lock() else { return false };
-        let damaged = self.find_damage(is_running);
-        self.checkpoints.lock().damaged_files = damaged.len() as u64;
-        for (path, reason) in &damaged {
-            tracing::error!(
-                alert = true,
-                path = %path.display(),
-                reason,
-                see = "docs/RECOVERY.md#a-damaged-log",
-                "a file is damaged; check the disk"
-            );
+        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
+        let logs = self.index().older_files().into_iter().chain(self.index().files());
+        let logs = logs.map(|log| (FileName::Log(log.name), log.len));
+        let checkpoints = listing.checkpoints.into_iter().map(|decree| (FileName::Checkpoint(decree), 0));
+        let mut sink = SlowSink { timer: &*self.timer, is_running };
+        let mut has_damage = false;
+        let mut unreadable = 0;
+        for (name, durable_len) in logs.chain(checkpoints) {
+            let Some(file) = self.open_from_device(name) else { continue };
+            let was_damaged = self.is_damaged(name);
+            let verified = match name {
+                FileName::Log(_) => send_log(&*file, 0..durable_len, &mut sink),
+                FileName::Checkpoint(decree) => send_checkpoint(&file, decree, 0, &mut sink),
+            };
+            match verified {
+                // An operator has put an intact copy in its place.
+                Ok(()) if was_damaged => self.note_intact(name),
+                Ok(()) => {}
+                Err(SendError::Damaged { offset, reason }) => {
+                    self.note_damage(name, offset, &reason);
+                    has_damage = true;
+                }
+                // The file stays on offer, because the next read may succeed. But no restart should need it.
+                Err(SendError::Unreadable(error)) => {
+                    self.alert_damage(name, &format!("reading failed: {error}"));
+                    unreadable += u64::from(!was_damaged);
+                }
+                Err(SendError::Receiver(_)) => return false,
+            }
         }
-        !damaged.is_empty()
+        self.unreadable.store(unreadable, Ordering::Relaxed);
+        self.take_need_for_new_log() || has_damage || unreadable > 0
     }
 }

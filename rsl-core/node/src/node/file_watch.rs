@@ -1,4 +1,5 @@
-//! What a node does when its directory is moved, or its files are deleted while it runs [HARD-399].
+//! What a node does when its directory is moved, or its files are deleted or damaged while it runs
+//! [HARD-399] [XFER-56].
 
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(super) struct FileWatch {
     /// began.
     repairs_after: Option<Option<Decree>>,
     has_repaired: bool,
+    /// The engine was last told to offer something in place of a damaged file.
+    has_substitute: bool,
 }
 
 impl FileWatch {
@@ -132,6 +135,7 @@ impl FileWatch {
         if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
         }
+        self.withdraw_damaged_files(cx);
         let is_current = !self.is_gone && checkpoint == cx.files.current_checkpoint();
         let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
         if renews {
@@ -143,6 +147,18 @@ impl FileWatch {
         }
         self.problem().into_iter().for_each(|problem| cx.reports.tell_lost_files(now, &problem));
         renews
+    }
+
+    fn withdraw_damaged_files(&mut self, cx: &mut Context) {
+        if cx.files.take_need_for_new_log() {
+            cx.events.push(Event::FilesDamaged);
+        }
+        // The event is repeated, because the engine forgets its wish for a checkpoint when a copy fails.
+        let substitute = cx.files.substitute();
+        if substitute.is_some() || self.has_substitute {
+            cx.events.push(Event::Substitutes(substitute));
+        }
+        self.has_substitute = substitute.is_some();
     }
 
     /// Starts to replace the lost files if necessary, and returns whether it did. A loss of the newest log always starts a repair. A loss

@@ -301,8 +301,7 @@ impl Member {
     ) -> Option<StopReason> {
         let now = turn.now;
         actions.extend(self.identity.step(now, &cx.core, turn.environment));
-        let wants_scrub = turn.is_periodic && cx.files.take_scrub_request();
-        if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) || wants_scrub {
+        if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             actions.push(Action::Scrub);
         }
         self.file_watch.watch(cx, &self.identity, turn, actions);

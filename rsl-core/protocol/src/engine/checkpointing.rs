@@ -14,7 +14,7 @@ use super::recovered::{CheckpointInfo, Recovered};
 use super::settings::Parameters;
 use super::subscription::Subscription;
 use super::window::LogWindow;
-use crate::types::{Ballot, Decree, Instant};
+use crate::types::{Ballot, Decree, Instant, RareBranch};
 use crate::wire::LogRange;
 
 /// The delay before retrying after a checkpoint could not be saved [HARD-361].
@@ -25,6 +25,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Secondaries take turns saving checkpoints. A secondary gives up its turn once its save has exceeded both this time and twice the
 /// duration of its last successful save. The save itself continues.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long an operator's order waits for the turn, which a member with a hung save may hold [XFER-57].
+const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The random jitter, in percent, of the time until the first checkpoint. `NEXT_CHECKPOINT_PERCENT` applies to later checkpoints [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
 const NEXT_CHECKPOINT_PERCENT: u32 = 20;
@@ -50,14 +52,18 @@ pub(super) struct Checkpointing {
     current: Option<CheckpointInfo>,
     /// The checkpoint and log range that this replica offers to the other members in place of its newest checkpoint (`current`) [V7-63].
     offered: Option<LogRange>,
+    /// What this replica offers because `current` or a log is damaged [XFER-56].
+    substitute: Option<LogRange>,
     /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
     saves_itself: bool,
     /// The application allows saving [XFER-39].
     allowed: bool,
     /// The checkpoint that is due to be saved, if any.
     pending: Option<PendingSave>,
-    /// An operator has ordered this replica to save a checkpoint of this decree or a later one.
+    /// The node or an operator has ordered this replica to save a checkpoint of this decree or a later one.
     ordered: Option<Decree>,
+    /// Since when an operator waits for `ordered`.
+    awaited_since: Option<Instant>,
     /// Whether the primary has given this secondary permission to save a checkpoint.
     has_turn: bool,
     /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back. Otherwise a member that
@@ -111,10 +117,12 @@ impl Checkpointing {
         Checkpointing {
             current: disk.checkpoint,
             offered: None,
+            substitute: None,
             saves_itself: false,
             allowed: true,
             pending: None,
             ordered: None,
+            awaited_since: None,
             has_turn: false,
             gives_turn_back: false,
             progress: (disk.executed, now),
@@ -146,10 +154,37 @@ impl Checkpointing {
         self.current.is_some()
     }
 
-    /// Records an operator's request for a checkpoint at decree `at` or later. Automatic checkpoints are not affected.
+    /// Records a request for a checkpoint at decree `at` or later. Automatic checkpoints are not affected.
     pub(super) fn want(&mut self, at: Decree) {
         if self.current().0 < at && self.allowed {
             self.ordered = Some(at);
+        }
+    }
+
+    /// Like [`want`](Self::want), for an operator.
+    pub(super) fn order(&mut self, cx: &Context, at: Decree) {
+        self.want(at);
+        self.awaited_since = self.ordered.and(self.awaited_since.or(Some(cx.now)));
+    }
+
+    /// Whether the newest checkpoint is damaged.
+    fn is_withdrawn(&self) -> bool {
+        self.substitute
+            .is_some_and(|offer| offer.checkpointed_decree < self.current().0 || offer.checkpoint_size == 0)
+    }
+
+    pub(super) fn substitute(&mut self, cx: &Context, offer: Option<LogRange>) {
+        self.substitute = offer;
+        // A candidate may be a primary whose state holds uncommitted changes [V7-42].
+        if !self.is_withdrawn() || cx.role == Role::Preparing {
+            return;
+        }
+        // The same decree is enough, and a set without a majority has no later one.
+        let at = self.current().0.max(Decree(1));
+        if !self.copies_checkpoints(cx) {
+            self.ordered.get_or_insert(at);
+        } else if self.copy_at.is_none() {
+            self.schedule_copy(cx, at);
         }
     }
 
@@ -206,13 +241,18 @@ impl Checkpointing {
         LogRange { min_decree_in_log: cx.log.min_decree(), checkpointed_decree, checkpoint_size }
     }
 
+    /// Like [`log_range`](Self::log_range), without the files that are known to be damaged.
+    fn intact_range(&self, cx: &Context) -> LogRange {
+        self.substitute.unwrap_or_else(|| self.log_range(cx))
+    }
+
     pub(super) const fn offer(&mut self, offered: Option<LogRange>) {
         self.offered = offered;
     }
 
     /// Returns the range of the log and the checkpoint that other members may fetch from this replica.
     pub(super) fn offered(&self, cx: &Context) -> LogRange {
-        let own = self.log_range(cx);
+        let own = self.intact_range(cx);
         self.offered.map_or(own, |offered| LogRange {
             min_decree_in_log: offered.min_decree_in_log.min(own.min_decree_in_log),
             ..offered
@@ -226,7 +266,7 @@ impl Checkpointing {
         if offered.checkpointed_decree > Decree::ZERO {
             return offered;
         }
-        LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.log_range(cx) }
+        LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.intact_range(cx) }
     }
 
     pub(super) fn set_saves_itself(&mut self, cx: &Context, yes: bool) {
@@ -284,7 +324,13 @@ impl Checkpointing {
     /// checkpoint or waiting for permission to do so.
     pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
-        self.has_turn = has_turn && !gives_back;
+        // Only a heartbeat ends an operator's wait, so nobody saves out of turn while an election is needed.
+        self.awaited_since = self.ordered.and(self.awaited_since);
+        let has_waited = self.awaited_since.is_some_and(|since| cx.now.since(since) >= ORDER_TIMEOUT);
+        if has_waited && !has_turn && !self.is_saving() {
+            RareBranch::SavedOutOfTurn.reached();
+        }
+        self.has_turn = (has_turn || has_waited) && !gives_back;
         let is_due = !gives_back && self.wanted_save(cx.now).is_some_and(|at| at <= cx.passed);
         let is_inside_save = !self.is_aside && self.saving.front().is_some_and(|at| *at <= cx.executed);
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
@@ -305,9 +351,10 @@ impl Checkpointing {
     /// because the state must be saved at exactly that decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
-        // Saving the first checkpoint needs no permission from the primary, because an election may be impossible until a new member has
-        // copied that checkpoint.
-        let is_first = !self.exists() && self.ordered.is_some() && cx.role != Role::Secondary;
+        // A member without an intact checkpoint needs no permission from the primary, because an election may
+        // be impossible until another member has copied one.
+        let is_first =
+            (!self.exists() || self.is_withdrawn()) && self.ordered.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
             || is_first
             || subscription.primary_gives_no_heartbeats(cx)
@@ -343,7 +390,7 @@ impl Checkpointing {
     }
 
     pub(super) fn is_replacing_files(&self, cx: &Context) -> bool {
-        self.current().0.next() < cx.log.renewed_from()
+        self.current().0.next() < cx.log.renewed_from() || self.is_withdrawn()
     }
 
     /// Returns true if the checkpoint should be postponed, because too little was logged between the last checkpoint and decree `first`.
@@ -470,6 +517,10 @@ impl Checkpointing {
         if self.current.is_none_or(|current| checkpoint.decree > current.decree) {
             self.current = Some(checkpoint);
             self.due_at = next_due(&cx.settings, NEXT_CHECKPOINT_PERCENT, prng, cx.now);
+        }
+        if checkpoint.decree == self.current().0 && self.substitute.take().is_some() {
+            // The file may have replaced a damaged one of another size.
+            self.current = Some(checkpoint);
         }
         self.ordered.take_if(|at| *at <= checkpoint.decree);
     }

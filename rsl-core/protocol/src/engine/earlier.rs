@@ -178,6 +178,7 @@ macro_rules! same_variants {
             match event {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
+                Event::OrderCheckpoint(decree) => notify(Notice::SaveCheckpoint(decree)),
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
                 // A `Consensus` implementation of an earlier release does not know the events that were added later.
                 _ => {}

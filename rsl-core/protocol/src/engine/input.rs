@@ -131,6 +131,11 @@ pub enum Event {
     HandOver(MemberId),
     /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
+    /// An operator's [`SaveCheckpoint`](Event::SaveCheckpoint), which waits only briefly for its turn [XFER-57].
+    OrderCheckpoint(Decree),
+    /// Sets what this replica offers in place of damaged files, until its next checkpoint. If that is not its
+    /// newest checkpoint, the engine replaces the newest one [XFER-56].
+    Substitutes(Option<LogRange>),
     /// Disk space is low, so the engine stops keeping log files for other members.
     DiskFull,
     /// Forwards these requests to the current primary.

@@ -135,6 +135,8 @@ impl Engine {
             Event::Traffic(member) => self.leadership.note_traffic(member),
             Event::HandOver(member) => self.handover.name_successor(member),
             Event::SaveCheckpoint(decree) => self.checkpoints.want(decree),
+            Event::OrderCheckpoint(decree) => self.checkpoints.order(&self.cx, decree),
+            Event::Substitutes(offer) => self.checkpoints.substitute(&self.cx, offer),
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
             Event::Closed(member) => self.leadership.note_closed(member),

@@ -112,6 +112,12 @@ branches! {
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
+    /// A replica does not offer its newest checkpoint, because it is damaged.
+    CheckpointWithdrawn,
+    /// A replica offers its checkpoint in place of a damaged log.
+    LogWithdrawn,
+    /// A secondary stops waiting for its turn to save, because an operator is waiting.
+    SavedOutOfTurn,
     /// A forwarded batch is queued again for the next primary, because the old primary gave up its leadership.
     ForwardTakenBack,
     /// The members of a set switch to a higher version of their service.

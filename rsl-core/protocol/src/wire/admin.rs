@@ -1,6 +1,8 @@
 //! The requests of operators' tools, and their answers. A connection carries one request and one answer. Each consists
 //! of `RSLADMIN`, a length of four bytes, a byte for the kind, and the fields of that kind.
 
+mod description;
+
 use std::io::{self, Read};
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
 use super::parcel::{Body as _, Field, bodies};
 use super::{DecodeError, EncodeError, Obstacle, ServiceReport};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
+pub use description::Description;
 
 /// The first bytes of every request and answer. No other message of the learn port begins with them.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
@@ -97,6 +100,11 @@ pub enum Request {
     Wanted,
     /// Resumes a [`Copy`](Request::Copy) after the connection was reset. The value is the number of bytes of the answer to skip [XFER-55].
     Resume(u64),
+    /// Requests the application's present state for a backup, whether or not it has matched a digest. The value
+    /// is like the field `pause_ms` of [`Copy`](Request::Copy) [XFER-57].
+    UncheckedBackup(u32),
+    /// Asks how many bytes of checkpoints the replica has written since it started. Needs no permission.
+    WrittenBytes,
 }
 
 /// One change of the members.
@@ -133,6 +141,8 @@ pub enum Answer {
     Failed(String),
     /// This many bytes of a file follow.
     File(u64),
+    /// The answer to [`Request::WrittenBytes`].
+    WrittenBytes(u64),
     /// Announces a copy of the state as of this decree. The state follows this answer in chunks, each with a length and a checksum. The
     /// other two fields are the state's configuration number and members.
     State(Decree, u32, MemberSet),
@@ -185,31 +195,6 @@ pub struct Findings {
     pub is_time_ahead: bool,
     /// The version and commit of the replica's library. Empty if the replica runs release 1.0.0.
     pub release: String,
-}
-
-/// A replica's description of itself and of its set.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Description {
-    /// The replica's member id.
-    pub member: MemberId,
-    /// The number of the newest configuration that the replica has applied.
-    pub configuration: u32,
-    /// The members of `configuration`.
-    pub members: MemberSet,
-    /// The primary that the replica follows, or the replica itself if it is primary. Empty if there is none.
-    pub primary: MemberId,
-    /// The newest decree that the replica has accepted.
-    pub accepted: Decree,
-    /// The last decree that the replica knows to be chosen.
-    pub passed: Decree,
-    /// The decree of the replica's newest checkpoint, or 0 if it has none.
-    pub checkpoint: Decree,
-    /// Why the replica is not ready. Empty if it is ready.
-    pub unready: String,
-    /// The replica's setting `admin`. Empty if the setting is off.
-    pub admin: String,
-    /// The members that have recently acknowledged a vote, each with the acknowledged decree. Only a primary fills this list.
-    pub followers: Vec<(MemberId, Decree)>,
 }
 
 /// The size of the request or answer that begins with `head`.
@@ -358,6 +343,8 @@ impl Request {
             }),
             Request::Wanted => frame(18, |_| Ok(())),
             Request::Resume(offset) => field_frame(19, offset),
+            Request::UncheckedBackup(pause_ms) => field_frame(30, pause_ms),
+            Request::WrittenBytes => frame(31, |_| Ok(())),
             Request::Transfer(id) => frame(5, |out| put_member_id(*id, LAYOUT, out)),
             Request::Checkpoint(decree) => frame(6, |out| {
                 out.put_u64_le(decree.0);
@@ -411,6 +398,8 @@ impl Request {
                 edit: Edit::read(reader.u8("kind of the edit")?, &mut reader)?,
             },
             18 => Request::Wanted,
+            30 => Request::UncheckedBackup(Field::read(&mut reader)?),
+            31 => Request::WrittenBytes,
             19 => Request::Resume(reader.u64("offset")?),
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
@@ -475,6 +464,7 @@ impl Answer {
                 Ok(())
             }),
             Answer::Wanted(wanted) => field_frame(8, &**wanted),
+            Answer::WrittenBytes(count) => field_frame(30, count),
             Answer::Waits(obstacle) => field_frame(9, obstacle),
             Answer::Refused(obstacle) => field_frame(10, obstacle),
             Answer::File(length) => frame(5, |out| {
@@ -506,6 +496,7 @@ impl Answer {
             }
             7 => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
             8 => Answer::Wanted(Box::new(Field::read(&mut reader)?)),
+            30 => Answer::WrittenBytes(reader.u64("count")?),
             9 => Answer::Waits(Field::read(&mut reader)?),
             10 => Answer::Refused(Field::read(&mut reader)?),
             other => return Err(DecodeError::UnknownId(other.into())),
@@ -547,43 +538,6 @@ impl Findings {
             report.state = Field::read(reader)?;
         }
         Ok(findings)
-    }
-}
-
-impl Description {
-    fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
-        put_member_id(self.member, LAYOUT, out)?;
-        out.put_u32_le(self.configuration);
-        encode_member_set(&self.members, LAYOUT, CookieLimit::OwnLog, out)?;
-        put_member_id(self.primary, LAYOUT, out)?;
-        [self.accepted, self.passed, self.checkpoint].iter().for_each(|decree| out.put_u64_le(decree.0));
-        put_text(&self.unready, out);
-        put_text(&self.admin, out);
-        out.put_u64_le(self.followers.len() as u64);
-        for (member, decree) in &self.followers {
-            put_member_id(*member, LAYOUT, out)?;
-            out.put_u64_le(decree.0);
-        }
-        Ok(())
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Description, DecodeError> {
-        let mut description = Description {
-            member: reader.member_id(LAYOUT)?,
-            configuration: reader.u32("configuration")?,
-            members: reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
-            primary: reader.member_id(LAYOUT)?,
-            accepted: Decree(reader.u64("accepted decree")?),
-            passed: Decree(reader.u64("passed decree")?),
-            checkpoint: Decree(reader.u64("checkpoint")?),
-            unready: text(reader)?,
-            admin: text(reader)?,
-            followers: Vec::new(),
-        };
-        for _ in 0..reader.u64("number of followers")? {
-            description.followers.push((reader.member_id(LAYOUT)?, Decree(reader.u64("decree")?)));
-        }
-        Ok(description)
     }
 }
 

@@ -122,7 +122,12 @@ impl SimDisk {
     }
 
     /// Like [`harm`](Self::harm), but spares the logs and checkpoints that `may_hit` does not allow.
-    pub(crate) fn harm_among(&self, harm: Harm, may_hit: impl Fn(FileName) -> bool, rng: &mut Rng) -> Option<String> {
+    pub(crate) fn harm_among(
+        &self,
+        harm: Harm,
+        may_hit: impl Fn(FileName) -> bool,
+        rng: &mut Rng,
+    ) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
         for (path, &file) in &state.durable_names {
@@ -235,8 +240,7 @@ impl SimDisk {
         let state = self.state();
         self.condition.lock().wounds.iter().any(|wound| match wound {
             Wound::Page { file, offset, bad, .. } => {
-                counts(&state, *file)
-                    && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
+                counts(&state, *file) && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
             }
             Wound::Holes { .. } => false,
         })

@@ -5,7 +5,6 @@ mod keep_alive;
 
 pub(crate) use keep_alive::RETURN;
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
@@ -110,6 +109,7 @@ impl Administration {
             }
             Request::Resume(offset) => return self.last_transfer.resume(&sender.name, *offset, into),
             Request::Wanted => return send(&self.wanted(), into),
+            Request::WrittenBytes => return send(&Answer::WrittenBytes(self.files.written_bytes()), into),
             Request::Findings => {
                 let mut findings = self.replica.ask(LoopMessage::Findings);
                 findings.iter_mut().for_each(|findings| findings.release = crate::RELEASE.to_owned());
@@ -126,7 +126,8 @@ impl Administration {
         }
         self.audit.accepted(sender, request);
         // A backup may take hours and changes nothing, so a stopping replica does not wait for it.
-        let is_command = !matches!(request, Request::Backup | Request::Copy { .. });
+        let is_command =
+            !matches!(request, Request::Backup | Request::Copy { .. } | Request::UncheckedBackup(_));
         let _answering = is_command.then(|| self.answering.read());
         let answer = match request {
             Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
@@ -141,7 +142,7 @@ impl Administration {
             }
             Request::Transfer(_) => Answer::NotPrimary,
             Request::Checkpoint(decree) => {
-                shared.mailbox.event(Event::SaveCheckpoint(*decree));
+                shared.mailbox.event(Event::OrderCheckpoint(*decree));
                 Answer::Done
             }
             Request::CopyCheckpoint(decree) => {
@@ -153,14 +154,14 @@ impl Administration {
             Request::ResetTime => self.order(Order::ResetTime),
             Request::ChooseState => self.order(Order::ChooseState),
             Request::TakeState(source) => self.order(Order::TakeState(*source)),
+            Request::UncheckedBackup(_) => {
+                return self.send_state(request, (Recipient::UncheckedBackup, None), into);
+            }
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
                 return self.send_state(request, (Recipient::Backup, None), into);
             }
-            Request::Backup | Request::Copy { .. } => match self.newest_checkpoint() {
-                Ok((length, mut file)) => {
-                    return send(&Answer::File(length), into)
-                        .and_then(|()| io::copy(&mut file, into).map(drop));
-                }
+            Request::Backup | Request::Copy { .. } => match self.files.answer_backup(&shared, into) {
+                Ok(sent) => return sent,
                 Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
             },
             _ => failed("this release does not know that request"),
@@ -177,12 +178,16 @@ impl Administration {
     ) -> io::Result<()> {
         let shared = self.replica.run();
         let executor = shared.executor(&*self.machine);
-        if let Some(refusal) = executor.refuse_member(request).filter(|_| recipient != Recipient::Backup) {
+        if !recipient.is_backup()
+            && let Some(refusal) = executor.refuse_member(request)
+        {
             return send(&refusal, into);
         }
         let serve = |into: &mut dyn Write| shared.executor(&*self.machine).serve_state(recipient, into);
         match request {
-            Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
+            Request::Copy { pause_ms, .. }
+            | Request::CopyWithin { pause_ms, .. }
+            | Request::UncheckedBackup(pause_ms) => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
             }
             // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged data.
@@ -294,17 +299,6 @@ impl Administration {
         failed(
             "the change was proposed, and it is not known whether it will be committed: see `rsl member list`",
         )
-    }
-
-    fn newest_checkpoint(&self) -> io::Result<(u64, File)> {
-        if !self.replica.shared().service.serves_checkpoints() {
-            return Err(io::Error::other(
-                "this member has given up its state, and takes that of another one",
-            ));
-        }
-        let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
-        let file = self.files.directory().disk().open_to_send(&self.files.checkpoint_path(decree))?;
-        Ok((file.metadata()?.len(), file))
     }
 }
 

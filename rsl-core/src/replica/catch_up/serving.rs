@@ -1,6 +1,5 @@
 //! Serves the status, the log and the checkpoint to replicas that catch up.
 
-use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,20 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::engine::{ConnectionId, Direction, Origin, StopReason};
-use crate::limits;
 use crate::net::BindRetry;
 use crate::net::admin::{LocalServer, Requester};
 use crate::net::lane::Lanes;
-use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
+use crate::net::learn::{LearnServer, LearnSettings, LearnSource};
 use crate::net::tls::Tls;
-use crate::node::files::Sending;
 use crate::replica::admin::Administration;
 use crate::replica::api::{Replica, ReplicaHost};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::settings::Setup;
 use crate::threads::event_loop::Place;
-use crate::types::{Decree, Instant, MemberId};
+use crate::types::MemberId;
 use crate::wire::admin::Request;
 use crate::wire::{Header, Message};
 
@@ -113,18 +110,6 @@ struct LearnFiles {
     next_connection: AtomicU64,
 }
 
-impl LearnFiles {
-    /// Opens a file for sending, even if the member directory has been renamed [HARD-399].
-    fn open(&self, path: &std::path::Path) -> Option<File> {
-        limits::open_reserved(|| self.files.directory().disk().open_to_send(path)).ok()
-    }
-
-    /// Adds a file that was sent to a peer to the statistics on log reads. The recorded duration excludes the time on the network [API-30].
-    fn served(&self, length: u64, started: Instant) {
-        self.shared.counters.log_read(length, self.shared.clock.now().since(started));
-    }
-}
-
 impl LearnSource for LearnFiles {
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
         let connection = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
@@ -162,20 +147,10 @@ impl LearnSource for LearnFiles {
         self.lanes.clone()
     }
 
-    fn votes(&self, decree: Decree) -> Vec<Segment> {
-        self.each_of_votes(decree).collect()
-    }
-
-    fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
-        self.files.note_sending_votes(decree);
-        let places = self.files.index().places(decree);
-        // If a file was deleted meanwhile, end the stream. The replica that is catching up then asks again [XFER-7].
-        Box::new(places.map_while(|place| {
-            let started = self.shared.clock.now();
-            let file = self.open(&place.path)?;
-            self.served(place.length, started);
-            Some(Segment { file, offset: place.offset, length: place.length })
-        }))
+    fn answer_fetch(&self, request: &Message, into: &mut dyn io::Write) -> io::Result<()> {
+        // The statistics on log reads exclude the time on the network [API-30].
+        let count = |length, took| self.shared.counters.log_read(length, took);
+        self.files.answer_fetch(&self.shared, request, into, &count)
     }
 
     fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
@@ -191,30 +166,5 @@ impl LearnSource for LearnFiles {
 
     fn panicked(&self, text: String) {
         self.shared.stop(StopReason::Panicked(text));
-    }
-
-    fn rest_of_checkpoint(&self, request: &Header) -> Option<([u8; 16], Segment)> {
-        let (head, offset) =
-            self.files.rest_for(request).filter(|_| self.shared.service.serves_checkpoints())?;
-        let file = self.open(&self.files.checkpoint_path(request.decree))?;
-        let length = file.metadata().ok()?.len().checked_sub(offset)?;
-        Some((head, Segment { file, offset, length }))
-    }
-
-    fn note_sending(&self, decree: Decree, is_whole: Option<bool>) {
-        let news = is_whole
-            .map_or(Sending::Begins, |is_whole| if is_whole { Sending::Done } else { Sending::Broken });
-        self.files.note_sending(decree, news);
-    }
-
-    fn checkpoint(&self, decree: Decree) -> Option<Segment> {
-        let started = self.shared.clock.now();
-        // Open the file before checking that the checkpoint is current, so that the file cannot disappear after the check [HARD-366].
-        let file = self.open(&self.files.checkpoint_path(decree))?;
-        let length = file.metadata().ok()?.len();
-        (self.files.is_current(decree) && self.shared.service.serves_checkpoints()).then(|| {
-            self.served(length, started);
-            Segment { file, offset: 0, length }
-        })
     }
 }

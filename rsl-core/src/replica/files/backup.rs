@@ -38,6 +38,18 @@ pub fn write_state_backup(
     replace_backup(path, |file| file.write_state(decree, number, members, state))
 }
 
+/// Like [`write_state_backup`], but marks the backup as unchecked.
+///
+/// # Errors
+/// Also when `path` exists.
+pub fn write_unchecked_backup(
+    (decree, number, members): (Decree, u32, MemberSet),
+    state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    path: &Path,
+) -> io::Result<Decree> {
+    replace_backup(path, |file| file.write_unchecked(decree, number, members, state))
+}
+
 /// Checks that a backup may be written to `path`. This lets the caller reject a bad path before taking a checkpoint.
 ///
 /// # Errors

@@ -6,9 +6,31 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::directory::parent;
+use crate::format::CheckpointHeader;
 use crate::rewrite::publish;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, made_header};
+
+/// An unchecked backup has this in place of the member that saved it, so that every release can restore it.
+const UNCHECKED_MARK: &str = "RSLunchecked";
+
+/// Whether `rsl backup --unchecked` has written the file with this header [XFER-57].
+#[must_use]
+pub fn is_unchecked(header: &CheckpointHeader) -> bool {
+    header.member.as_bytes() == UNCHECKED_MARK.as_bytes()
+}
+
+/// Checks that an unchecked backup at `path` would replace nothing.
+///
+/// # Errors
+/// When a file is there, or may be.
+pub fn require_new_file(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.open(path, OpenMode::Read) {
+        Ok(_) => Err(io::Error::other("it exists, and an unchecked backup replaces no file: name a new one")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
 
 /// The stage that the writing of a new backup file has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +84,31 @@ impl BackupFile<'_> {
     ) -> io::Result<Decree> {
         let header =
             made_header(ProtocolVersion::V6, decree, number, Some(members)).map_err(io::Error::other)?;
+        self.write_with_header(header, state)
+    }
+
+    /// Like [`write_state`](Self::write_state), but marks the backup as unchecked.
+    ///
+    /// # Errors
+    /// Also when the file exists.
+    pub fn write_unchecked(
+        self,
+        decree: Decree,
+        number: u32,
+        members: MemberSet,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Decree> {
+        let mut header =
+            made_header(ProtocolVersion::V6, decree, number, Some(members)).map_err(io::Error::other)?;
+        header.member = UNCHECKED_MARK.parse().map_err(io::Error::other)?;
+        self.write_with_header(header, state)
+    }
+
+    fn write_with_header(
+        self,
+        header: CheckpointHeader,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Decree> {
         self.replace(|_, temporary| {
             let mut file = CheckpointRewrite::create(Arc::clone(self.disk), header, temporary)?;
             state(&mut file)?;
@@ -81,6 +128,9 @@ impl BackupFile<'_> {
             // Reading verifies the checksums. The checkpoint may have been damaged since it was saved.
             let mut state = CheckpointReader::new(file).map_err(io::Error::other)?;
             io::copy(&mut state, &mut io::sink())?;
+            if is_unchecked(state.header()) {
+                require_new_file(&**self.disk, self.path)?;
+            }
             Ok(state.header().executed)
         };
         let decree = fill().inspect_err(|_| drop(self.disk.remove(&temporary)))?;

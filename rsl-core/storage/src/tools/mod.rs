@@ -17,7 +17,7 @@ mod skip;
 use std::io;
 use std::path::Path;
 
-pub use backup::{BackupFile, Exactly, Stage};
+pub use backup::{BackupFile, Exactly, Stage, is_unchecked, require_new_file};
 pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
 pub use chosen::{ChosenEnd, read_chosen};
 pub use cut::{Timekeeping, Until};

@@ -2,6 +2,7 @@
 //! simulated network.
 
 mod acceptor;
+mod checkpoint_orders;
 mod checkpoints;
 mod cluster;
 mod contract;

@@ -74,6 +74,8 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Request::ChooseState,
         Request::Wanted,
         Request::Resume(9),
+        Request::UncheckedBackup(7),
+        Request::WrittenBytes,
         Request::Wish { edit: Edit::Set(vec![node.clone()]), is_repeated: true },
         Request::Wish { edit: Edit::Cancel, is_repeated: false },
     ]) {

@@ -1,0 +1,172 @@
+//! Has members save a checkpoint for `rsl checkpoint`, `rsl backup` and `rsl member add`.
+
+use std::time::{Duration, Instant};
+
+use rsl_core::types::{Decree, MemberId};
+use rsl_core::wire::admin::Request;
+
+use super::contact::Contact;
+use super::set::{Set, Step};
+
+/// How long a secondary may take to become ready, as after an election.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a member may take to write the first bytes of its checkpoint. That includes the wait for its turn.
+const FIRST_PATIENCE: Duration = Duration::from_secs(15);
+
+/// Tells a save that fails or hangs from one that is slow, so that a large state is not saved by all
+/// secondaries at once.
+struct SaveWatch {
+    written: Option<u64>,
+    patience: Duration,
+    until: Instant,
+}
+
+impl SaveWatch {
+    fn new(written: Option<u64>, patience: Duration, now: Instant) -> SaveWatch {
+        SaveWatch { written, patience, until: now + patience }
+    }
+
+    /// Whether the member has written nothing for a whole period. Each period is twice as long as the last,
+    /// because the check of a saved state writes nothing, and takes about as long as the save.
+    fn stands_still(&mut self, now: Instant, written: impl FnOnce() -> Option<u64>) -> bool {
+        if now < self.until {
+            return false;
+        }
+        let written = written();
+        let has_grown = written > self.written;
+        *self = SaveWatch::new(written, self.patience * if has_grown { 2 } else { 1 }, now);
+        !has_grown
+    }
+}
+
+/// Has `first` save the state after `decree` or a later one. Whenever the member that was asked last fails,
+/// hangs or is gone, another secondary is asked too. Returns the first that has the checkpoint [XFER-57].
+pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Result<Contact, String> {
+    let decree = decree.max(Decree(1));
+    let written = |set: &Set, id| set.contact(id).ok()?.written_bytes();
+    let begin = |set: &Set, id| {
+        announce(set, id, decree);
+        SaveWatch::new(written(set, id), FIRST_PATIENCE.min(set.timeout / 10), Instant::now())
+    };
+    let mut asked = vec![first];
+    let mut saving = vec![first];
+    let mut last = first;
+    let mut watch = begin(set, first);
+    let mut failures = Vec::new();
+    set.wait(set.timeout, |set| {
+        let mut waits = Vec::new();
+        let mut has_lost_one = false;
+        for id in saving.clone() {
+            match order_save(set, id, decree, false) {
+                Ok(Step::Done(member)) => return Ok(Step::Done(member)),
+                Ok(Step::Waits(why)) => waits.push(why),
+                Err(why) => {
+                    saving.retain(|other| *other != id);
+                    failures.push(why);
+                    has_lost_one |= id == last || saving.is_empty();
+                }
+            }
+        }
+        if has_lost_one || watch.stands_still(Instant::now(), || written(set, last)) {
+            // A member that becomes ready is waited for only if no save is left to watch.
+            let limit = if saving.is_empty() { READY_TIMEOUT } else { Duration::ZERO };
+            if let Ok(next) = choose_saver(set, None, &asked, limit) {
+                set.progress(format_args!("member {last} does not get on with its checkpoint"));
+                asked.push(next);
+                saving.push(next);
+                last = next;
+                watch = begin(set, next);
+            }
+        }
+        let why = [&failures[..], &waits[..]].concat().join("; ");
+        if saving.is_empty() { Err(why) } else { Ok(Step::Waits(why)) }
+    })
+}
+
+/// Has a member save the state after `decree` or a later one, and waits for that.
+pub(super) fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Contact, String> {
+    let decree = decree.max(Decree(1));
+    announce(set, id, decree);
+    set.wait(set.timeout, |set| order_save(set, id, decree, is_named))
+}
+
+fn announce(set: &Set, id: MemberId, decree: Decree) {
+    set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
+}
+
+fn order_save(set: &Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Step<Contact>, String> {
+    let member = set.contact(id)?;
+    if member.said.checkpoint >= decree {
+        return Ok(Step::Done(member));
+    }
+    if must_not_save(&member) && !is_named {
+        return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
+    }
+    // The request is repeated, because a save that was due earlier may have replaced it.
+    member.command(&Request::Checkpoint(decree))?;
+    Ok(Step::Waits(match member.said.unready.as_str() {
+        "" => format!("member {id} has not saved yet; if its application declines or fails, its log says so"),
+        why => format!("member {id} has not saved yet, and is not ready: {why}"),
+    }))
+}
+
+/// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
+/// replicates them, so the primary's state may hold changes that are never committed.
+pub(super) fn must_not_save(member: &Contact) -> bool {
+    member.leads() && member.said.members.voters().count() > 1
+}
+
+/// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
+pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
+    choose_saver(set, primary, &[], READY_TIMEOUT)
+}
+
+/// Like [`saver`], among the members that were not `asked` before. Waits for one up to `limit`.
+fn choose_saver(
+    set: &mut Set,
+    primary: Option<&Contact>,
+    asked: &[MemberId],
+    limit: Duration,
+) -> Result<MemberId, String> {
+    let is_other = |other: &Contact| !other.leads() && !asked.contains(&other.id());
+    set.wait(limit, |set| {
+        let others: Vec<Contact> = set.survey().into_values().flatten().filter(is_other).collect();
+        let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
+        let ready = open.iter().filter(|other| other.said.unready.is_empty());
+        let sole_voter = primary.filter(|primary| !must_not_save(primary));
+        match (ready.max_by_key(|other| other.said.checkpoint).copied().or(sole_voter), open.first()) {
+            (Some(member), _) => Ok(Step::Done(member.id())),
+            (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
+            (None, None) => {
+                // The primary's refusal usually has the same cause, and tells the operator what to do.
+                if asked.is_empty()
+                    && let Some(member) = primary.or(others.first())
+                {
+                    member.entrance_for(&Request::Checkpoint(member.said.passed))?;
+                }
+                Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
+                     replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
+                    .to_owned())
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [XFER-57]
+    #[test]
+    fn a_save_stands_still_only_after_a_whole_period_without_a_byte() {
+        let stands_still_after = |written: fn(u64) -> Option<u64>| {
+            let begun = Instant::now();
+            let mut watch = SaveWatch::new(written(0), FIRST_PATIENCE, begun);
+            (0..1000).find(|&at| watch.stands_still(begun + Duration::from_secs(at), || written(at)))
+        };
+        assert_eq!(stands_still_after(|_| Some(7)), Some(15));
+        assert_eq!(stands_still_after(|_| None), Some(15), "an earlier release");
+        assert_eq!(stands_still_after(|at| Some(at.min(100))), Some(225));
+        assert_eq!(stands_still_after(Some), None);
+    }
+}

@@ -1,0 +1,113 @@
+//! `rsl backup` at a set whose saves fail, or whose digests all differ.
+
+#![cfg(unix)]
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use rsl_core::replicated::{Application, StateDigest, StoreResult};
+use rsl_core::storage::{CheckpointReader, Listing, OsDisk};
+use rsl_core::testing::TestSet;
+
+use crate::stores::{block_on, json, rsl, text};
+
+#[derive(Default)]
+struct Sum {
+    total: u64,
+    /// Differs from one object to the next if the digest is unstable.
+    seed: u64,
+    /// How many more saves fail in the whole set.
+    failures: Arc<AtomicU64>,
+}
+
+impl Application for Sum {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, more: u64) {
+        self.total += more;
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        // The library also saves an empty object, to see whether objects share their data.
+        if self.total > 0 && self.failures.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+            return Err(io::Error::other("no memory"));
+        }
+        into.write_all(&self.total.to_le_bytes())
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        let mut bytes = [0; 8];
+        from.read_exact(&mut bytes)?;
+        self.total = u64::from_le_bytes(bytes);
+        Ok(())
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        Some(self)
+    }
+}
+
+impl StateDigest for Sum {
+    fn digest(&self) -> StoreResult<u64> {
+        Ok(self.total * (self.seed + 1))
+    }
+}
+
+/// Returns a set with the sum 5, and the member directory of its leader.
+async fn start(create: impl Fn() -> Sum + Clone + Send + Sync + 'static) -> (TestSet<Sum>, PathBuf) {
+    let set = TestSet::start(3, create).await;
+    let set = set.with(|settings| settings.setup(|setup| setup.set("admin", "socket").unwrap())).await;
+    let leader = set.leader().await;
+    set.write(&5).await;
+    let directory = set.directory(leader).join("log").join(leader.to_string());
+    (set, directory)
+}
+
+/// [XFER-57]
+#[test]
+fn a_backup_turns_to_another_member_when_a_save_fails() {
+    block_on(async {
+        let failures = Arc::new(AtomicU64::new(0));
+        let shared = Arc::clone(&failures);
+        let (set, directory) = start(move || Sum { failures: Arc::clone(&shared), ..Sum::default() }).await;
+        failures.store(1, SeqCst);
+        let file = set.directory(0).join("backup");
+        // The member itself tries again only after a minute.
+        let (code, said) = rsl(&["backup", text(&directory), text(&file), "--timeout", "24s"]);
+        assert_eq!(code, Some(0), "{said}");
+        assert!(said.contains("does not get on with its checkpoint"), "{said}");
+        assert_eq!(rsl(&["verify", text(&file)]), (Some(0), String::new()));
+    });
+}
+
+/// [XFER-57]
+#[test]
+fn an_unchecked_backup_is_marked_and_replaces_nothing() {
+    block_on(async {
+        static SEEDS: AtomicU64 = AtomicU64::new(0);
+        let (set, directory) = start(|| Sum { seed: SEEDS.fetch_add(1, SeqCst), ..Sum::default() }).await;
+        let file = set.directory(0).join("backup");
+        let backup = ["backup", text(&directory), text(&file), "--unchecked"];
+        let written = json(&backup);
+        assert_eq!(written["unchecked"], true, "{written}");
+        assert_eq!(Listing::read(&OsDisk, &directory).unwrap().checkpoints, []);
+        let mut state = Vec::new();
+        CheckpointReader::open(&OsDisk, &file).unwrap().read_to_end(&mut state).unwrap();
+        assert!(state.ends_with(&5_u64.to_le_bytes()));
+
+        assert_eq!(json(&["verify", text(&file)])["unchecked"], true);
+        let into = set.directory(0).join("restored");
+        let restored =
+            json(&["restore", text(&file), "--members", "7@127.0.0.1:4000", "--into", text(&into)]);
+        assert_eq!(restored["unchecked"], true, "{restored}");
+
+        fs::write(&file, "an earlier backup").unwrap();
+        let (code, said) = rsl(&backup);
+        assert!(code == Some(1) && said.contains("replaces no file"), "{said}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "an earlier backup");
+    });
+}

@@ -1,0 +1,146 @@
+//! The files in which a transfer or a scrub has found damage, and what the replica offers in their place
+//! [XFER-56].
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use rsl_core_protocol::format::FileName;
+use rsl_core_protocol::types::{Decree, RareBranch};
+use rsl_core_protocol::wire::LogRange;
+use rsl_core_storage::Listing;
+
+use super::Files;
+
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// Each damaged file, with the offset of the last damage that is known in it.
+    files: BTreeMap<FileName, u64>,
+    /// What the replica offers in place of its current checkpoint and its logs.
+    substitute: Option<LogRange>,
+    /// A log that a restart may need is damaged, and the engine has not been told.
+    needs_new_log: bool,
+}
+
+impl Files {
+    pub(super) fn note_damage(&self, name: FileName, offset: u64, reason: &str) {
+        let is_needed_log = matches!(name, FileName::Log(log) if log >= self.index.oldest());
+        let mut damage = self.damage.lock();
+        let known = damage.files.get(&name).copied();
+        damage.files.insert(name, offset.max(known.unwrap_or(0)));
+        damage.needs_new_log |= is_needed_log && known.is_none();
+        drop(damage);
+        if known.is_none() {
+            self.alert_damage(name, &format!("offset {offset}: {reason}"));
+        }
+    }
+
+    pub(super) fn alert_damage(&self, name: FileName, reason: &str) {
+        let see = match name {
+            FileName::Log(_) => "docs/RECOVERY.md#a-damaged-log",
+            FileName::Checkpoint(_) => "docs/RECOVERY.md#a-damaged-checkpoint",
+        };
+        let path = self.directory.file(name);
+        tracing::error!(alert = true, path = %path.display(), reason, see, "a file is damaged; check the disk");
+    }
+
+    /// Records that a file has been verified from its beginning to its end.
+    pub(super) fn note_intact(&self, name: FileName) {
+        let mut damage = self.damage.lock();
+        damage.files.remove(&name);
+        if self.current_checkpoint().map(FileName::Checkpoint) == Some(name) {
+            damage.substitute = None;
+        }
+    }
+
+    pub(super) fn is_damaged(&self, name: FileName) -> bool {
+        self.damage.lock().files.contains_key(&name)
+    }
+
+    pub(super) fn count_damaged(&self) -> u64 {
+        self.damage.lock().files.len() as u64
+    }
+
+    /// Whether a member that fetches the votes from this decree on would meet known damage.
+    pub(super) fn has_damage_from(&self, decree: Decree) -> bool {
+        let files = self.damage.lock().files.clone();
+        !files.is_empty()
+            && self
+                .logs_from(decree)
+                .any(|(name, range)| files.get(&name).is_some_and(|at| range.contains(at)))
+    }
+
+    /// Returns true once for each damaged log that a new log and a checkpoint have to replace.
+    pub(crate) fn take_need_for_new_log(&self) -> bool {
+        mem::take(&mut self.damage.lock().needs_new_log)
+    }
+
+    /// What the replica offers because its current checkpoint or one of its logs is damaged.
+    pub(crate) fn substitute(&self) -> Option<LogRange> {
+        self.damage.lock().substitute
+    }
+
+    /// Forgets the damaged files that are gone, and updates the substitute. Blocks on disk I/O.
+    pub(super) fn review_damage(&self) {
+        let mut damage = self.damage.lock();
+        if damage.files.is_empty() {
+            damage.substitute = None;
+            return;
+        }
+        let mut files = damage.files.clone();
+        drop(damage);
+        let current = self.current_checkpoint();
+        let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path()) else { return };
+        for name in files.keys() {
+            if let FileName::Log(log) = *name {
+                self.index.drop_older(log);
+            }
+        }
+        let substitute = current.and_then(|current| self.find_substitute(current, &listing));
+        let mut damage = self.damage.lock();
+        // A checkpoint that has arrived meanwhile makes the result obsolete.
+        if damage.files == files && self.current_checkpoint() == current {
+            files.retain(|name, _| match name {
+                FileName::Log(log) => listing.logs.contains(log),
+                FileName::Checkpoint(decree) => {
+                    listing.checkpoints.contains(decree) || Some(*decree) == current
+                }
+            });
+            damage.files = files;
+            damage.substitute = substitute;
+        }
+    }
+
+    fn find_substitute(&self, current: Decree, listing: &Listing) -> Option<LogRange> {
+        let offer = |checkpoint: Option<Decree>, min_decree_in_log| LogRange {
+            min_decree_in_log,
+            checkpointed_decree: checkpoint.unwrap_or_default(),
+            checkpoint_size: checkpoint.map_or(0, |decree| listing.size(FileName::Checkpoint(decree))),
+        };
+        if !self.is_damaged(FileName::Checkpoint(current)) {
+            // Until a checkpoint leads past the damage, the votes before the damage are better than nothing.
+            let has_damaged_log =
+                self.index.files().iter().any(|log| self.is_damaged(FileName::Log(log.name)));
+            if !has_damaged_log || self.has_damage_from(current.next()) {
+                return None;
+            }
+            RareBranch::LogWithdrawn.reached();
+            return Some(offer(Some(current), current.next()));
+        }
+        RareBranch::CheckpointWithdrawn.reached();
+        if self.index.first_served().is_none() {
+            self.directory.serve_older_logs(&self.index);
+        }
+        // Only what this run could offer before is offered again. Up to the checkpoint of the start, the logs
+        // may hold votes that were never chosen, and the checkpoints a state that was given up [V7-21] [V7-50].
+        let first = self.index.first_served().unwrap_or(current.next());
+        let first = first.max(self.loaded.map_or(Decree::ZERO, Decree::next));
+        let older = listing.checkpoints.iter().copied().rfind(|&decree| {
+            let is_given_up = self.starts_under_repair && Some(decree) == self.loaded;
+            (first..=current).contains(&decree.next())
+                && !is_given_up
+                && !self.skipped.contains(&decree)
+                && !self.is_damaged(FileName::Checkpoint(decree))
+        });
+        Some(offer(older, first))
+    }
+}
