@@ -16,9 +16,11 @@
 //! | lost request | a request is acknowledged in a history that lacks an acknowledged one |
 //! | two histories | a request is lost in that way, while a member with the other history still admits requests |
 //! | stale leader | a request is lost in that way, and it was acknowledged since all machines were restored |
+//! | consistent reads | a consistent read lacks a request that was acknowledged before it began |
+//! | DEC-12, at most once | one history executes a request twice, or fails its audit (`service/forks.rs`) |
 //! | own history | a member still acknowledges requests in its own fork 10 s after a serving member has connected to it |
 //! | ready and different | two members are ready with different states for one decree, after 15 s of contact |
-//! | unknown state | a member loads a state that no member has had |
+//! | unknown state | a member loads or shows a state that no member has had |
 //! | foreign data, foreign identity | a member applies a request of another set, or takes the identity of that set |
 //! | no service, no fail-over | a majority that has lost nothing does not serve after the slips, or after the death of its primary |
 //! | old directory stays out | an old directory that has not forked does not become ready |
@@ -40,7 +42,7 @@ use std::time::Duration;
 use crate::world::{Check, Event, Node, World};
 pub(super) use account::{Account, Seen};
 pub(super) use healing::Recovery;
-pub(super) use histories::{Histories, SECOND_SET_REQUEST};
+pub(super) use histories::{Histories, SECOND_SET_REQUEST, State};
 use rsl_core_protocol::types::{Ballot, Instant, SetId};
 
 /// The pause between two reviews of the account.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::network::End;
 use super::plan::at_least;
 use super::service::Store;
@@ -102,7 +103,7 @@ impl World<'_> {
             Ok((process, actions)) => {
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
-                known.disk.holes_are_cut();
+                known.disk.forget_past_damage();
                 known.incarnation += 1;
                 let end = End { node, incarnation: known.incarnation };
                 let status = process.node.status();
@@ -148,6 +149,11 @@ impl World<'_> {
             }
             Err(NoStart::Refused(text)) => {
                 self.trace.note(self.now, &[23, node as u64], || text.clone());
+                let disk = &self.nodes[node].disk;
+                if !fails_to_load && (disk.is_wounded() || !self.is_mixed_up()) {
+                    let excuse = if disk.has_only_holes() { Excuse::TornAppend } else { Excuse::BrokenFiles };
+                    self.excuse(excuse, "XFER-44");
+                }
                 self.counts.refused += 1;
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
@@ -179,6 +185,7 @@ impl World<'_> {
                 Ok(())
             }
             Err(NoStart::NoWayBack) => {
+                self.excuse(Excuse::BrokenFiles, "XFER-44");
                 self.trace.note(self.now, &[70, node as u64], || format!("node {node} has no way back"));
                 self.counts.refused += 1;
                 self.nodes[node].disk.disarm();
@@ -192,11 +199,13 @@ impl World<'_> {
                 Ok(())
             }
             Err(NoStart::NoSource) => {
+                self.excuse(Excuse::BrokenFiles, "liveness");
                 self.nodes[node].is_stranded = true;
                 self.nodes[node].disk.disarm();
                 Ok(())
             }
             Err(NoStart::Store) => {
+                self.excuse(Excuse::BrokenFiles, "stored state");
                 self.counts.refused += 1;
                 self.empty_store(node);
                 self.nodes[node].disk.disarm();

@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::belonging::Histories;
+use super::excuses::{Excuse, Excuses};
 use super::history::{History, Key, value_of};
 use super::machine::Call;
 use super::new_set::Inheritance;
@@ -87,6 +88,8 @@ struct Facts {
     heard: BTreeSet<usize>,
     /// The last chosen decree at the time of that loss.
     forgot_at: Decree,
+    /// The last proposed decree at that time, and the highest ballot that the replica has forgotten.
+    forgot_through: Position,
 }
 
 impl Facts {
@@ -109,6 +112,7 @@ pub(super) struct Checker {
     /// The tree of all states, which is kept only in a run with slips.
     pub(super) histories: Histories,
     has_slips: bool,
+    pub(super) excuses: Excuses,
     /// `Some` in the world of a new set.
     pub(super) inheritance: Option<Inheritance>,
     /// A slip has happened, so `history` stands still, and the rules that need it have ended.
@@ -149,7 +153,8 @@ impl Checker {
     }
 
     pub(super) const fn mix_up(&mut self) {
-        (self.is_mixed_up, self.population.is_audited) = (true, false);
+        self.is_mixed_up = true;
+        self.population.allow_forks();
     }
 
     /// A new set begins in the middle of a history, so it is checked against the states of the old set instead.
@@ -171,6 +176,7 @@ impl Checker {
             history,
             histories: Histories::new(),
             has_slips,
+            excuses: Excuses::default(),
             inheritance: None,
             is_mixed_up: false,
             population: Population::new(Rng::new(seed, 16)),
@@ -350,7 +356,10 @@ impl Checker {
         if self.has_slips {
             self.histories.called(node, call)?;
         } else if let Some(inheritance) = &mut self.inheritance {
-            inheritance.called(node, call)?;
+            return inheritance.called(node, call);
+        }
+        if let Call::Answered(vote, _, Some(executed)) = call {
+            return self.population.executed(vote, executed);
         }
         if self.is_mixed_up {
             return Ok(());
@@ -365,7 +374,6 @@ impl Checker {
                     Violation::new("PROTO-24", format!("node {node} has loaded a wrong state: {text}"))
                 })
             }
-            Call::Answered(vote, _, Some(executed)) => self.population.executed(vote, executed),
             Call::Answered(..)
             | Call::Finished(..)
             | Call::Notified(_)
@@ -457,6 +465,7 @@ impl Checker {
         if self.models[node] {
             // A legacy replica can abort a request, and still execute it when it wins again [HARD-331].
             self.doubled += 1;
+            self.excuses.add(Excuse::LegacyBug, "DEC-12");
             return Ok(Decree::ZERO);
         }
         Err(Violation::new("DEC-12", format!("token {token} of node {node} ends twice")))
@@ -482,7 +491,9 @@ impl Checker {
         executed: Decree,
         digest: [u64; 4],
     ) -> Result<bool, Violation> {
-        if executed < self.answered || self.is_mixed_up {
+        if self.is_mixed_up {
+            return self.histories.state_with(node, (executed, digest)).map(|_| true);
+        } else if executed < self.answered {
             return Ok(false);
         }
         let told = self.history.is_state_after(executed, digest);
@@ -493,7 +504,9 @@ impl Checker {
 
     /// Checks at the end of a run that the history has every acknowledged request, and no refused one.
     pub(super) fn finish(&self) -> Check {
-        if let Some(request) = self.refused.iter().find(|request| self.history.contains_request(request)) {
+        let is_executed =
+            |request: &[u8]| self.history.contains_request(request) || self.histories.has_executed(request);
+        if let Some(request) = self.refused.iter().find(|request| is_executed(request)) {
             return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));
         }
         if self.is_mixed_up {

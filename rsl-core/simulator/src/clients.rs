@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::belonging::SECOND_SET_REQUEST;
+use super::belonging::{SECOND_SET_REQUEST, State};
 use super::checker::Violation;
 use super::network::End;
 use super::plan::member;
@@ -24,6 +24,15 @@ pub(super) enum Way {
     Plain,
     MaybeOnce,
     Anywhere(Duration),
+}
+
+/// What a consistent read must see, as of its beginning.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadFloor {
+    /// The last decree that any replica had executed.
+    decree: Decree,
+    /// The state after the last acknowledged request. It takes the place of the decree after a slip.
+    state: State,
 }
 
 impl World<'_> {
@@ -287,7 +296,7 @@ impl World<'_> {
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
         let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };
-        let (seen, local) = (self.checker.history.last_executed(), process.clock.shows(self.now));
+        let local = process.clock.shows(self.now);
         if process.state.progress.is_readable(Decree::ZERO, false) && process.state.failure().is_none() {
             let (decree, digest) = process.machine.view().ok_or_else(|| {
                 Violation::new("PROTO-183", format!("node {node} lets a reader see a state that it lacks"))
@@ -295,7 +304,7 @@ impl World<'_> {
             self.counts.reads += u64::from(self.checker.read(node, decree, digest)?);
         }
         if process.state.progress.is_current(|| local) {
-            self.check_read(node, seen)?;
+            self.check_read(node, self.read_floor())?;
         }
         if self.rng.chance(self.plan.reads) && !self.is_legacy(node) {
             self.begin_read(end);
@@ -303,10 +312,15 @@ impl World<'_> {
         Ok(())
     }
 
+    fn read_floor(&self) -> ReadFloor {
+        ReadFloor { decree: self.checker.history.last_executed(), state: self.account.acknowledged_state() }
+    }
+
     /// Begins a consistent read, which must see every decree that any replica has executed so far.
     pub(super) fn begin_read(&mut self, end: End) {
         self.consistent_reads += 1;
-        let (read, seen) = (ReadToken(self.consistent_reads), self.checker.history.last_executed());
+        let read = ReadToken(self.consistent_reads);
+        let seen = self.read_floor();
         if let Some(process) = self.process(end) {
             process.reads.insert(read, seen);
         }
@@ -319,8 +333,8 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return Ok(()) };
         let later = process.reads.split_off(&ReadToken(last + 1));
         for seen in std::mem::replace(&mut process.reads, later).into_values() {
-            if decree < seen && !is_mixed_up {
-                let text = format!("node {}: a read at {decree}, when {seen} was known", end.node);
+            if decree < seen.decree && !is_mixed_up {
+                let text = format!("node {}: a read at {decree}, when {} was known", end.node, seen.decree);
                 return Err(Violation::new("consistent reads", text));
             }
             process.indexed_reads.push_back((decree, seen));
@@ -340,14 +354,14 @@ impl World<'_> {
         Ok(())
     }
 
-    fn check_read(&self, node: usize, seen: Decree) -> Check {
+    fn check_read(&mut self, node: usize, floor: ReadFloor) -> Check {
         let process = self.nodes[node].process.as_ref();
-        let Some(process) =
-            process.filter(|process| process.state.failure().is_none() && !self.is_mixed_up())
-        else {
+        let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
             return Ok(());
         };
+        let seen = floor.decree;
         let checked = match process.machine.view() {
+            Some(view) if self.is_mixed_up() => return self.check_read_after_slip(node, view, floor.state),
             Some((decree, digest)) if decree >= seen => self.checker.history.is_state_after(decree, digest),
             view => Err(format!("it sees {view:?}, when {seen} was known")),
         };

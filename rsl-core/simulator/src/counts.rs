@@ -59,8 +59,6 @@ pub struct Counts {
     pub new_sets: u64,
     /// New sets that were restored from a backup and the logs after it.
     pub cuts: u64,
-    /// Runs that ended beyond the fault model, where the set need not serve.
-    pub beyond: u64,
     /// Members that stayed down or broken while the others had to make progress.
     pub absent: u64,
     /// Updates of a replica's announcement that carry a settled identity of its set.
@@ -81,14 +79,12 @@ pub struct Counts {
     pub legacy_remains: u64,
     /// Faults that were drawn and not injected.
     pub skipped: u64,
-    /// Runs in which a fault that nobody can detect has done harm.
-    pub undetected: u64,
 }
 
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 40] {
+    pub const fn named(&self) -> [(&'static str, u64); 38] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -118,7 +114,6 @@ impl Counts {
             ("lost", self.lost),
             ("new sets", self.new_sets),
             ("cuts", self.cuts),
-            ("beyond the model", self.beyond),
             ("absent", self.absent),
             ("settled", self.settled),
             ("reads", self.reads),
@@ -129,7 +124,6 @@ impl Counts {
             ("legacy forgets", self.legacy_forgets),
             ("legacy remains", self.legacy_remains),
             ("faults not injected", self.skipped),
-            ("undetectable", self.undetected),
         ]
     }
 }

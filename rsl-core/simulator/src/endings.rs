@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::network::End;
 use super::plan::member;
 use super::process::Work;
@@ -30,6 +31,7 @@ impl World<'_> {
             // A known assertion failure of the legacy library, which a HARD clause describes. The process dies and is restarted.
             StopReason::Panicked(text) if self.is_legacy(node) && text.contains("HARD-") => {
                 self.counts.legacy_deaths += 1;
+                self.excuse(Excuse::LegacyBug, "needless stop");
                 let down = self.rng.millis(10, 2_000);
                 self.crash(node, Crash::Kill, down);
                 return Ok(());

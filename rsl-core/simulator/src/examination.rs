@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::clients::Way;
+use super::excuses::Excuse;
 use super::network::End;
 use super::plan::{member, node_of};
 use super::soundness::{nodes_of, voters_of};
@@ -44,7 +45,12 @@ enum Task {
 impl World<'_> {
     pub(super) fn begin_examination(&mut self) {
         // No examination with a liar: it need not work, and can keep others from working.
-        if self.plan.liar.is_some() { self.phase = Phase::Done } else { self.set_task(0, Task::BeReady) }
+        if self.misreport.is_some() {
+            self.excuse(Excuse::WrongValue, "liveness");
+            self.phase = Phase::Done;
+        } else {
+            self.set_task(0, Task::BeReady);
+        }
     }
 
     fn set_task(&mut self, node: usize, task: Task) {

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::checker::Violation;
+use super::excuses::Excuse;
 use super::network::End;
 use super::process::DIRECTORY;
+use super::soundness::nodes_of;
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::NodeEvent;
 use rsl_core_protocol::types::SetId;
@@ -22,8 +24,11 @@ impl World<'_> {
     }
 
     pub(super) fn knows_identity(&self, node: usize) -> bool {
-        let file = read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok().flatten();
-        !self.is_legacy(node) && file.is_some_and(|file| file.claim.settled.is_some())
+        !self.is_legacy(node) && self.stored_identity(node).is_some()
+    }
+
+    fn stored_identity(&self, node: usize) -> Option<SetId> {
+        read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok()??.claim.settled
     }
 
     /// Connects a replica of this library to a peer, and retries until its greeting is sent.
@@ -56,8 +61,12 @@ impl World<'_> {
                 ));
             }
             // The members now belong to different sets, which is beyond the fault model.
-            self.counts.beyond += 1;
+            self.excuse(Excuse::NewIdentity, "V7-26");
             self.phase = Phase::Done;
+        } else if self.identity_is_lost && !self.plan.models.contains(&true) {
+            let mut members =
+                self.checker.history.configurations().flat_map(|(.., members)| nodes_of(members));
+            self.identity_is_lost = members.any(|other| self.stored_identity(other) != Some(set));
         }
         Ok(())
     }

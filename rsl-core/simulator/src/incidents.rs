@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::plan::{Incident, member};
 use super::process::{DIRECTORY, Process};
 use super::service::{Mended, NEWEST_VERSION, POISON, STRAY, YEAR, with_payload};
@@ -102,6 +103,7 @@ impl World<'_> {
             if self.plan.service.has_versions
                 && why.is_some_and(|why| why.contains("upgrade this member too"))
             {
+                self.excuse(Excuse::OlderBuild, "liveness");
                 self.nodes[node].build.version = NEWEST_VERSION;
                 self.crash(node, Crash::Kill, Duration::ZERO);
             }

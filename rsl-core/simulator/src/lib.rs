@@ -14,6 +14,7 @@
 //! | `apply.rs`, `state_copy.rs` | the threads of a process that call the application |
 //! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
+//! | `excuses.rs` | the one list of what is forgiven, and the ceilings of the profiles |
 //! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `slips.rs`, `belonging.rs` | an operator's mistakes: with one directory; with twins, lists, second sets and forks, which have rules of their own |
@@ -89,6 +90,7 @@ mod disk;
 mod endings;
 mod event;
 mod examination;
+mod excuses;
 mod faults;
 mod handover;
 mod history;
@@ -110,6 +112,8 @@ mod process;
 mod quiet;
 mod releases;
 mod rng;
+#[cfg(test)]
+mod schedules;
 mod service;
 mod slips;
 mod soundness;
@@ -131,6 +135,7 @@ use std::time::Duration;
 
 pub use checker::Violation;
 pub use counts::Counts;
+pub use excuses::{Excuse, Excuses, Scope};
 use plan::Plan;
 pub use plan::{Defaults, Profile};
 use rsl_core_protocol::types::RareBranch;
@@ -151,6 +156,8 @@ pub struct Outcome {
     pub counts: Counts,
     /// How often each of [`RareBranch::ALL`] was reached.
     pub rare: Vec<u64>,
+    /// What the run was forgiven.
+    pub excuses: Excuses,
     /// The first rule that was broken.
     pub violation: Option<Violation>,
 }
@@ -183,6 +190,7 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
         simulated: Duration::from_micros(world.now().0),
         counts: world.counts(),
         rare: RareBranch::ALL.iter().map(|branch| branch.take_count()).collect(),
+        excuses: world.checker.excuses,
         violation,
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::app::SAVE;
 use super::checker::Violation;
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::plan::node_of;
 use super::process::{Process, Work};
 use super::world::{Check, Conditions, Event, Phase, World};
@@ -37,8 +38,13 @@ impl World<'_> {
             self.end_slips()?;
         } else if self.has_sound_majority() {
             self.begin_outages();
-        } else if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
-            self.lose_minority();
+        } else {
+            if !self.has_majority(|node| self.is_sound(node)) {
+                self.excuse(Excuse::UnadmittedMajority, "liveness");
+            }
+            if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
+                self.lose_minority();
+            }
         }
         self.after(Duration::from_millis(50), Event::PollLiveness);
         if self.plan.models.contains(&true) {
@@ -66,6 +72,7 @@ impl World<'_> {
         if !self.has_majority(|node| self.is_sound(node) && !self.nodes[node].has_refused) {
             for node in 0..self.nodes.len() {
                 if self.nodes[node].has_refused {
+                    self.excuse(Excuse::RefusedCheckpoint, "liveness");
                     self.crash(node, Crash::Kill, Duration::ZERO);
                 }
             }
@@ -113,12 +120,14 @@ impl World<'_> {
                 |process: &Process| process.node.is_legacy() && process.state.progress.executed() < decree;
             if self.nodes[node].process.as_ref().is_some_and(behind) {
                 self.counts.legacy_restarts += 1;
+                self.excuse(Excuse::LegacyBug, "liveness");
                 self.crash(node, Crash::Kill, Duration::from_secs(1));
             } else if has_decree_0
                 && decree == Decree::ZERO
                 && self.nodes[node].process.as_ref().is_some_and(hides_decree_0)
             {
                 self.counts.legacy_restarts += 1;
+                self.excuse(Excuse::LegacyBug, "liveness");
                 self.keep_down(node, Crash::Kill, self.plan.patience() / 4);
             }
         }
@@ -145,6 +154,9 @@ impl World<'_> {
             Phase::BareMajority { until, decree } => {
                 // A change of the configuration that was under way can leave too few members.
                 let are_needed = !self.must_serve();
+                if are_needed {
+                    self.excuse(Excuse::NoMajority, "liveness");
+                }
                 if self.checker.answered > decree || are_needed {
                     for node in std::mem::take(&mut self.absent) {
                         self.after(Duration::ZERO, Event::Start(node));
@@ -157,7 +169,7 @@ impl World<'_> {
             Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_)
                 if !self.must_serve() =>
             {
-                self.counts.beyond += 1;
+                self.excuse(Excuse::NoMajority, "liveness");
                 self.phase = Phase::Beyond { until: self.now + self.plan.settings.election_delay * 6 };
             }
             Phase::Beyond { until } if self.now > until => self.phase = Phase::Done,
@@ -194,7 +206,7 @@ impl World<'_> {
     fn has_converged(&self, decree: Decree) -> bool {
         let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
         let leads = |node: &usize| process(*node).is_some_and(|process| process.node.role() == Role::Primary);
-        let liar = self.plan.liar;
+        let liar = self.misreport.as_ref().map(|(node, _)| *node);
         let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
         if leading.len() > 1 {
             // A liar may consider itself primary for a long time.
@@ -224,7 +236,7 @@ impl World<'_> {
         let has_it = |process: &Process| {
             (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
         };
-        // A liar or a stranded member need not converge. It can keep members that have lost data from voting, but not from catching up.
+        // `WrongValue` and `BrokenFiles`: such a member can keep others from voting, but not from catching up.
         let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
             && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))

@@ -23,10 +23,6 @@ use rsl_core_storage::{CheckpointReader, SaveAnswer, StoredPosition};
 pub(super) type StateAt = (Decree, [u64; 4]);
 
 /// A call from the node to its application.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "each executed decree posts an event, and a box would cost an allocation"
-)]
 pub(super) enum Call {
     /// A saved state was loaded.
     Loaded(StateAt),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::addresses::learn_address;
 use super::app::SAVE;
 use super::checker::Violation;
+use super::excuses::Excuse;
 use super::network::End;
 use super::plan::{member, member_set, node_at, node_of};
 use super::process::{DIRECTORY, Process};
@@ -317,6 +318,9 @@ impl World<'_> {
             .as_ref()
             .is_some_and(|run| run.must_relearn() && !run.files.directory().is_vouched());
         if known.soundness == Soundness::New && waits {
+            if self.is_healed() {
+                self.excuse(Excuse::UnadmittedMajority, "liveness");
+            }
             self.give_word(node);
         }
     }
@@ -356,6 +360,7 @@ impl World<'_> {
                 let waits =
                     self.nodes[node].process.as_ref().is_some_and(|run| !run.files.directory().is_vouched());
                 if waits && self.is_intact(node) && !self.knows_identity(node) {
+                    self.excuse(Excuse::UnknownIdentity, "liveness");
                     self.give_word(node);
                 }
             }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::plan::{Stop, node_of};
 use super::world::{Check, Conditions, Event, Phase, World};
 use rsl_core_protocol::engine::{Command, Wait};
@@ -181,6 +182,7 @@ impl World<'_> {
         let now = self.sample_progress();
         // "No majority runs": a change of the members that was under way can leave too few of them.
         if !self.has_sound_majority() {
+            self.excuse(Excuse::NoMajority, "liveness");
             self.repair_outside();
             self.demand_progress();
             return Ok(());
@@ -189,11 +191,13 @@ impl World<'_> {
         }
         let before = *outage.before.get_or_insert(now);
         let bound = self.time_bound(now.copied - before.copied);
-        // "The queue of the primary is full of the requests of a member that cannot answer them."
         let is_saturated = now.busy > before.busy && now.requests > before.requests;
         let is_answered =
             (now.acknowledged > before.acknowledged || is_saturated) && now.chosen > before.chosen;
         if is_answered {
+            if now.acknowledged == before.acknowledged {
+                self.excuse(Excuse::FullQueue, "liveness");
+            }
             outage = Outage {
                 answers: outage.answers.saturating_sub(1),
                 since: self.now,

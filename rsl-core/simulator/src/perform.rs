@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::disk::Crash;
+use super::excuses::Excuse;
 use super::messages::Sockets;
 use super::network::End;
 use super::operator::invitations;
@@ -338,7 +339,7 @@ impl World<'_> {
     /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
-        if self.plan.liar.is_some() || self.is_mixed_up() {
+        if self.is_mixed_up() {
             return Ok(());
         }
         let rule = match report {
@@ -363,7 +364,8 @@ impl World<'_> {
             Report::Contradicted { .. } => "HARD-391",
             _ => "simulator: a report that it does not know",
         };
-        Err(Violation::new(rule, format!("node {node} reports {report:?}")))
+        let excuse = self.misreport.is_some().then_some(Excuse::WrongValue);
+        self.forgive(Violation::new(rule, format!("node {node} reports {report:?}")), excuse.as_slice())
     }
 
     /// Schedules the next turn.

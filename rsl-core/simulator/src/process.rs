@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::clients::ReadFloor;
 use super::log::SimLog;
 use super::machine::{Call, Machine};
 use super::rng::Rng;
@@ -133,10 +134,10 @@ pub(super) struct Process {
     pub(super) forwarded: BTreeSet<u64>,
     /// The token of the last request that a draining primary accepts [PROTO-99].
     pub(super) last_request: Option<u64>,
-    /// The consistent reads that wait for their read index, each with the last decree that any replica had executed when it began.
-    pub(super) reads: BTreeMap<ReadToken, Decree>,
-    /// The reads that have their read index: that index, and the decree from `reads`.
-    pub(super) indexed_reads: VecDeque<(Decree, Decree)>,
+    /// The consistent reads that wait for their read index, each with what it must see.
+    pub(super) reads: BTreeMap<ReadToken, ReadFloor>,
+    /// The reads that have their read index: that index, and what the read must see.
+    pub(super) indexed_reads: VecDeque<(Decree, ReadFloor)>,
     /// The start found a gap in the history, which the replica has to fetch again [HARD-374].
     pub(super) relearns: bool,
     /// The start found that damage has destroyed promises or votes.

@@ -166,6 +166,14 @@ impl World<'_> {
         self.course.is_unwitnessed |= may_spoil && !is_covered && is_only_voter;
     }
 
+    /// Whether a mistake that nobody could notice is still in a state or in the log.
+    pub(super) fn has_unwitnessed_build(&self) -> bool {
+        self.course.is_unwitnessed
+            && (self.checker.population.is_spoiled_proposed
+                || !self.checker.population.spoiled.is_empty()
+                || self.processes().any(is_spoiled))
+    }
+
     fn restart_for_release(&mut self, node: usize) {
         let build = &self.nodes[node].build;
         self.trace.note(self.now, &[47, node as u64, build.version.into()], || {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::disk::{Crash, Loss, SimDisk};
+use super::excuses::Excuse;
 use super::plan::{member, node};
 use super::process::DIRECTORY;
 use super::soundness::Soundness;
@@ -209,6 +210,7 @@ impl World<'_> {
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
         for node in 0..self.nodes.len() {
             if self.nodes[node].slips.has_deleted_files() && self.now + self.plan.patience() / 2 > until {
+                self.excuse(Excuse::DeletedLog, "liveness");
                 self.crash(node, Crash::Kill, Duration::from_millis(100));
             }
         }

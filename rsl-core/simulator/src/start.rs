@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::checker::{Checker, Violation};
 use super::disk::{ByPath, SimDisk};
+use super::excuses::Excuse;
 use super::log::{SimJournal, SimLog};
 use super::machine::{Call, Machine};
 use super::plan::{Defaults, Plan};
@@ -100,7 +101,7 @@ impl Start<'_> {
             }
             let text = format!("node {} does not start: {error}", self.node);
             if is_mixed_up
-                || self.disk.is_wounded()
+                || (self.disk.is_wounded() && !(self.disk.has_only_holes() && self.plan.repairs))
                 || self.refused_loads > 0
                 || self.soundness == Soundness::Lost
             {
@@ -284,9 +285,18 @@ impl Start<'_> {
         }
         self.disk.put_back(before);
         match outcome {
-            Ok(Err(_)) if self.disk.cut_remains() => checker.repaired += 1,
-            Ok(Err(_)) if died.get() => checker.forgotten += 1,
-            Err(Violation { rule: "PROTO-14" | "PROTO-26", .. }) => checker.forgotten += 1,
+            Ok(Err(_)) if self.disk.cut_remains() => {
+                checker.repaired += 1;
+                checker.excuses.add(Excuse::LegacyBug, "HARD-375");
+            }
+            Ok(Err(_)) if died.get() => {
+                checker.forgotten += 1;
+                checker.excuses.add(Excuse::LegacyBug, "HARD-375");
+            }
+            Err(Violation { rule: rule @ ("PROTO-14" | "PROTO-26"), .. }) => {
+                checker.forgotten += 1;
+                checker.excuses.add(Excuse::LegacyBug, rule);
+            }
             Ok(Err(error)) if !self.faulty => {
                 return Err(Violation::new(
                     "HARD-375",
@@ -358,6 +368,9 @@ impl Start<'_> {
         let (recovered, loaded, executed) =
             (&started.recovered, machine.restored_from.get(), machine.state.progress.executed());
         if self.has_forgotten(recovered) {
+            if self.disk.has_only_holes() {
+                checker.excuses.add(Excuse::TornAppend, "PROTO-26");
+            }
             checker.lost_disk(self.node);
         }
         if recovered.executed != executed {

@@ -1,14 +1,15 @@
 //! Who could know that a directory has lost data. The simulator tracks this from the messages that it delivers.
 //!
-//! A loss is injected whether or not anybody could know. While a row of "What nobody can detect" in `docs/GUARANTEES.md` applies, a broken
-//! rule only ends the run and is counted. This excuse ends when the member has been in doubt and has caught up.
+//! A loss is injected whether or not anybody could know. This account says which excuse it has, until a slip
+//! hands that question to `belonging/account.rs`.
 
 use std::collections::BTreeMap;
 
+use super::excuses::Excuse;
 use super::network::End;
 use super::plan::member;
 use super::slips::record_of;
-use super::soundness::{Soundness, nodes_of};
+use super::soundness::{Soundness, nodes_of, voters_of};
 use super::world::World;
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Kind, Message, Named};
@@ -20,7 +21,10 @@ pub(super) struct Witnesses {
     told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
     /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its last decree.
     old: Option<(u32, (u64, Decree))>,
-    is_undetectable: bool,
+    /// Too few members could notice that the directory is old.
+    is_unnoticed: bool,
+    /// The directory has lost its history, and too few members show that there was one.
+    is_blind: bool,
 }
 
 impl World<'_> {
@@ -54,53 +58,78 @@ impl World<'_> {
         self.review_witnesses();
     }
 
-    /// Records that the node has lost its history, and that no other member shows that there was one. In a run that is mixed up,
-    /// the account of `belonging.rs` decides that.
+    /// Records that the node has lost its history, and that no other member shows that there was one.
     pub(super) fn note_unwitnessed_loss(&mut self, node: usize) {
-        self.nodes[node].witnesses.is_undetectable |= !self.is_mixed_up();
+        self.nodes[node].witnesses.is_blind = true;
     }
 
-    /// After a start or a loss, marks each old directory as undetectable unless all other members remember a newer one.
-    pub(super) fn review_witnesses(&mut self) {
-        let configurations = || self.checker.history.configurations();
-        let is_unnoticed = |node: usize| {
-            let witnesses = &self.nodes[node].witnesses;
-            let Some((first, has)) = witnesses.old else { return false };
-            let knows = |other: usize| {
-                let known = &self.nodes[other];
-                let stored = record_of(&known.disk).into_iter().flat_map(|record| record.members);
-                let is_peer = self.end(other).is_some_and(|end| self.peer_at(end, node).is_some());
-                let is_told =
-                    |(run, _, told): &(End, Instant, _)| self.end(other) == Some(*run) && *told > has;
-                (is_peer && witnesses.told.get(&other).is_some_and(is_told))
-                    || stored
-                        .filter(|known| known.member == member(node))
-                        .any(|known| (known.generation, known.held) > has)
-            };
-            let mut lists = configurations()
-                .filter(|(number, ..)| *number >= first)
-                .map(|(.., members)| nodes_of(members));
-            lists.any(|nodes| {
-                nodes.contains(&node)
-                    && (nodes.len() == 1 || !nodes.iter().all(|other| *other == node || knows(*other)))
-            })
+    /// Whether `other` remembers that the node's directory once had more than this generation and decree.
+    fn remembers_more(&self, other: usize, node: usize, has: (u64, Decree)) -> bool {
+        let is_told = |(run, _, told): &(End, Instant, _)| {
+            self.end(other) == Some(*run) && self.peer_at(*run, node).is_some() && *told > has
         };
-        for node in (0..self.nodes.len()).filter(|node| is_unnoticed(*node)).collect::<Vec<_>>() {
-            self.nodes[node].witnesses.is_undetectable = true;
+        if self.nodes[node].witnesses.told.get(&other).is_some_and(is_told) {
+            return true;
+        }
+        let mut stored = record_of(&self.nodes[other].disk).into_iter().flat_map(|record| record.members);
+        stored.any(|known| known.member == member(node) && (known.generation, known.held) > has)
+    }
+
+    /// Whether the node has an old directory, and some majority has no member that remembers a newer one.
+    fn has_too_few_witnesses(&self, node: usize) -> bool {
+        let Some((first, has)) = self.nodes[node].witnesses.old else { return false };
+        let knows = |other: usize| other != node && self.remembers_more(other, node, has);
+        let answers = |other: usize| {
+            self.end(other).is_some()
+                && self.network.passes(other, node, self.now)
+                && self.network.passes(node, other, self.now)
+        };
+        let mut later = self.checker.history.configurations().filter(|(number, ..)| *number >= first);
+        later.any(|(.., members)| {
+            let voters = voters_of(members);
+            if voters == [node] {
+                // The only voter relies on a non-voting member.
+                return !nodes_of(members).into_iter().any(|other| knows(other) && answers(other));
+            }
+            voters.contains(&node) && voters.iter().filter(|voter| !knows(**voter)).count() > voters.len() / 2
+        })
+    }
+
+    /// After a start or a loss, finds the old directories that too few members would notice.
+    pub(super) fn review_witnesses(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.has_too_few_witnesses(node) {
+                self.nodes[node].witnesses.is_unnoticed = true;
+            }
         }
     }
 
-    /// After a turn, ends the excuse for an old directory. Once it is in doubt, it votes again only after a proper admission.
+    /// After a turn, ends the excuses of a loss that is over. A directory that is in doubt votes again only
+    /// after a proper admission.
     pub(super) fn watch_witnesses(&mut self, node: usize) {
         let known = &mut self.nodes[node];
-        if known.process.as_ref().is_some_and(|run| run.must_relearn()) {
+        let is_in_doubt = known.process.as_ref().is_some_and(|run| run.must_relearn());
+        if known.witnesses.old.is_some() && (is_in_doubt || self.checker.has_outgrown_loss(node)) {
             known.witnesses.old = None;
-        } else if known.soundness == Soundness::Sound && known.witnesses.old.is_none() {
-            known.witnesses.is_undetectable = false;
+        }
+        if !is_in_doubt && known.soundness == Soundness::Sound && known.witnesses.old.is_none() {
+            known.witnesses.is_unnoticed = false;
+            known.witnesses.is_blind = false;
         }
     }
 
-    pub(super) fn has_undetectable_fault(&self) -> bool {
-        self.nodes.iter().any(|node| node.witnesses.is_undetectable)
+    /// The excuses for losses that nobody could detect, and that are not over.
+    pub(super) fn excuses_for_losses(&self) -> Vec<Excuse> {
+        let mut open = Vec::new();
+        if self.is_mixed_up() {
+            return open;
+        }
+        if self.nodes.iter().any(|node| node.witnesses.is_unnoticed) {
+            open.extend([Excuse::OldDirectory, Excuse::MisledElection]);
+        }
+        if self.nodes.iter().any(|node| node.witnesses.is_blind) {
+            open.push(Excuse::BlindFounders);
+        }
+        open
     }
 }

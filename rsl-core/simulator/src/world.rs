@@ -319,21 +319,20 @@ impl<'a> World<'a> {
 
     /// Runs to the end, or to the first violation.
     pub(super) fn run(&mut self) -> Check {
+        self.run_watched(|_| {})
+    }
+
+    /// Like [`run`](Self::run), and shows the world to `watch` after each event.
+    pub(super) fn run_watched(&mut self, mut watch: impl FnMut(&World<'_>)) -> Check {
         while self.phase != Phase::Done {
-            match self.step() {
-                Err(violation) if self.has_undetectable_fault() || self.course.is_unwitnessed => {
-                    self.trace.note(self.now, &[45], || {
-                        format!("nobody could detect the cause: {}", violation.text)
-                    });
-                    self.counts.undetected += 1;
-                    return Ok(());
-                }
-                Err(violation) if self.plan.slips.is_some() => {
+            if let Err(violation) = self.step() {
+                if self.plan.slips.is_some() {
                     self.explain_account();
-                    return Err(violation);
                 }
-                result => result?,
+                // The event is half done, so even a forgiven violation ends the run.
+                return self.forgive(violation, &self.open_excuses());
             }
+            watch(self);
         }
         self.checker.finish()
     }

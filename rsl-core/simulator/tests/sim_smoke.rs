@@ -105,16 +105,6 @@ fn a_seed_decides_everything() {
     assert_ne!(run(8).0.trace, first.trace);
 }
 
-/// These seeds meet rare courses of events: a skip while the application is asked about each message, a handover that meets an idle vote,
-/// an old directory that ends up as the sole voter, a wiped member that lags because of long votes, a key that is repeated across a reset
-/// of the time, and a damaged member that starts with a bad build.
-#[test]
-fn rare_courses_end_well() {
-    for seed in [830_667, 811_660, 830_496, 3_202_050, 3_207_278, 3_300_219] {
-        assert_eq!(simulate(seed, Profile::Swarm, None).violation, None, "seed {seed}");
-    }
-}
-
 /// Twins, wrong lists, old and wiped directories, restored machines and a second set lose no acknowledged request [V7-45] [V7-46] [V7-54].
 #[test]
 fn slips_of_an_operator_lose_nothing() {

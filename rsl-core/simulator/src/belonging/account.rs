@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::histories::State;
 use super::second_set::SecondSet;
 use super::snapshots::Snapshot;
+use crate::excuses::Excuse;
 use crate::plan::Plan;
 use crate::slips::record_of;
 use crate::world::{Node, World};
@@ -139,8 +140,8 @@ pub(crate) struct Account {
     restored_at: Instant,
     /// The hosts that became primary with the help of an old directory, although they lacked acknowledged requests.
     pub(super) misled: BTreeSet<usize>,
-    /// A fault that nobody can detect has let a member serve another history.
-    pub(super) is_beyond: bool,
+    /// The fault that has let a member serve another history.
+    pub(super) cause_of_fork: Option<Excuse>,
     /// Empty members, or an only voter without its identity, have founded another set, and could not know better.
     pub(super) is_refounded: bool,
     /// A member has met a fork that was so short that it may not notice it.
@@ -156,6 +157,11 @@ pub(crate) struct Account {
 impl Account {
     pub(crate) fn is_twin(&self, host: usize) -> bool {
         self.twin == Some(host)
+    }
+
+    /// The state after the last request that the set has acknowledged.
+    pub(crate) fn acknowledged_state(&self) -> State {
+        self.branches.first().map(|main| main.tip).unwrap_or_default()
     }
 
     pub(crate) fn new(plan: &Plan) -> Account {
@@ -177,7 +183,7 @@ impl Account {
             is_restored: false,
             restored_at: Instant(0),
             misled: BTreeSet::new(),
-            is_beyond: false,
+            cause_of_fork: None,
             is_refounded: false,
             has_short_fork: false,
             was_blind: false,
@@ -395,6 +401,29 @@ impl World<'_> {
         if self.account.is_restored {
             self.note_short_forks();
         }
+        self.end_excuses();
+    }
+
+    /// Ends the excuses for forks once every loss is over, and no machine or snapshot can bring a fork back.
+    fn end_excuses(&mut self) {
+        let is_over = |host: usize| {
+            let known = &self.nodes[host];
+            let is_spare = known.seen.accepted == Decree::ZERO && known.list.is_none() && !known.has_suffered;
+            let is_gone = self.account.is_twin(host) && !known.is_used;
+            is_spare
+                || is_gone
+                || (known.seen.loss.is_none() && !known.has_stopped() && self.is_current(host))
+        };
+        if self.account.snapshots.is_empty() && self.first_set().all(is_over) {
+            let account = &mut self.account;
+            account.branches.truncate(1);
+            account.misled.clear();
+            account.cause_of_fork = None;
+            account.is_refounded = false;
+            account.has_short_fork = false;
+            account.was_blind = false;
+            account.has_blind_founder = false;
+        }
     }
 
     fn review_loss(&mut self, host: usize) {
@@ -510,8 +539,14 @@ impl World<'_> {
         }
     }
 
-    /// The undetectable fault, if any, that excuses this host for acknowledging another history.
-    pub(super) fn excuse(&self, host: usize) -> Option<&'static str> {
+    /// The excuse of a host whose old or copied directory could go unnoticed.
+    pub(super) fn excuse_for_copy(&self, host: usize) -> Option<Excuse> {
+        let excuse = if self.account.is_twin(host) { Excuse::TwinOfOnlyVoter } else { Excuse::OldDirectory };
+        self.could_go_unnoticed(host).then_some(excuse)
+    }
+
+    /// The undetectable fault, if any, that excuses this host for serving another history.
+    pub(super) fn excuse_for_fork(&self, host: usize) -> Option<Excuse> {
         let account = &self.account;
         let has_voted = |host: usize| {
             let known = &self.nodes[host];
@@ -526,10 +561,10 @@ impl World<'_> {
                 && self.could_go_unnoticed(host)
         };
         let own = self.nodes[host].seen.configuration.as_ref().map(|own| &own.members);
-        if account.is_beyond {
-            Some("an earlier fault of this kind")
+        if account.cause_of_fork.is_some() {
+            account.cause_of_fork
         } else if account.has_blind_founder || self.could_found(host) {
-            Some("empty members have founded a set")
+            Some(Excuse::BlindFounders)
         } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
             // After a restore all directories are old. Only contact with a member that has the newer requests reveals a fork.
             let has_met =
@@ -538,11 +573,15 @@ impl World<'_> {
                 || account.forked.iter().any(|((one, other), since)| {
                     [*one, *other].contains(&host) && self.now.since(*since) >= TIME_TO_REPORT
                 });
-            (account.has_short_fork || !has_met).then_some("a restored member has had no chance to compare")
-        } else if self.first_set().any(|host| self.could_go_unnoticed(host)) {
-            Some("too few members could know that a directory is old")
+            if has_met {
+                account.has_short_fork.then_some(Excuse::ShortFork)
+            } else {
+                Some(Excuse::RestoredMachines)
+            }
+        } else if let Some(excuse) = self.first_set().find_map(|host| self.excuse_for_copy(host)) {
+            Some(excuse)
         } else if !self.first_set().any(has_voted) {
-            Some("every voter since the last change is wiped")
+            Some(Excuse::BlindFounders)
         } else {
             None
         }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::account::Branch;
+use super::histories::State;
 use crate::checker::Violation;
-use crate::machine::Call;
+use crate::excuses::Excuse;
+use crate::machine::{Call, StateAt};
 use crate::network::End;
 use crate::world::{Check, Event, World};
 use rsl_core_protocol::types::{Decree, MemberSet};
@@ -69,7 +71,9 @@ impl World<'_> {
         if index == 0 && (Some(host) == self.account.twin || own.members != self.account.members) {
             // A twin or a host with another list has acknowledged first, so the fork will show at a member that has lost nothing.
             self.account.is_refounded |= self.could_found(host);
-            self.account.is_beyond |= self.could_found(host) || self.could_go_unnoticed(host);
+            let cause =
+                if self.could_found(host) { Some(Excuse::BlindFounders) } else { self.excuse_for_copy(host) };
+            self.account.cause_of_fork = self.account.cause_of_fork.or(cause);
         }
         self.check_own_history(host, index)
     }
@@ -94,34 +98,37 @@ impl World<'_> {
     /// Records a new history with acknowledged requests. Any but the first is a violation, unless an undetectable fault excuses it.
     fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
         if let Some(main) = self.account.branches.first() {
-            let Some(excuse) = self.excuse(host) else {
-                let has_main =
-                    |other: &usize| self.checker.histories.contains(self.nodes[*other].seen.state, main.tip);
-                let rival =
-                    self.first_set().filter(has_main).find(|other| self.nodes[*other].admits_requests());
-                let text = format!(
-                    "node {host} acknowledges {decree} in a history that lacks acknowledged requests"
-                );
-                return Err(match rival {
-                    Some(rival) => {
-                        Violation::new("two histories", format!("{text}, while node {rival} serves"))
-                    }
-                    None if self.account.is_restored => Violation::new("stale leader", text),
-                    None => Violation::new("lost request", text),
-                });
+            let has_main =
+                |other: &usize| self.checker.histories.contains(self.nodes[*other].seen.state, main.tip);
+            let rival = self.first_set().filter(has_main).find(|other| self.nodes[*other].admits_requests());
+            let text =
+                format!("node {host} acknowledges {decree} in a history that lacks acknowledged requests");
+            let violation = match rival {
+                Some(rival) => Violation::new("two histories", format!("{text}, while node {rival} serves")),
+                None if self.account.is_restored => Violation::new("stale leader", text),
+                None => Violation::new("lost request", text),
             };
-            self.trace.note(self.now, &[52, host as u64], || {
-                format!("node {host} begins another history: {excuse}")
-            });
+            let excuse = self.excuse_for_fork(host);
+            self.forgive(violation, excuse.as_slice())?;
             self.account.is_refounded |= self.could_found(host);
-            (self.account.is_beyond, self.counts.undetected) = (true, 1);
+            self.account.cause_of_fork = excuse;
         }
         self.account.branches.push(Branch { tip: self.nodes[host].seen.state, acknowledged_at: self.now });
         Ok(self.account.branches.len() - 1)
     }
 
-    /// Checks that two histories do not both continue once their members are in contact. No excuse covers that.
-    fn check_own_history(&self, host: usize, index: usize) -> Check {
+    /// Checks that a consistent read sees `floor`, which the first set had acknowledged when the read began.
+    pub(crate) fn check_read_after_slip(&mut self, host: usize, view: StateAt, floor: State) -> Check {
+        let state = self.checker.histories.state_with(host, view)?;
+        if self.network.addresses.set_of(host) > 0 || self.checker.histories.contains(state, floor) {
+            return Ok(());
+        }
+        let text = format!("a read at node {host} sees {state:?}, when {floor:?} was acknowledged");
+        self.forgive(Violation::new("consistent reads", text), self.excuse_for_fork(host).as_slice())
+    }
+
+    /// Checks that two histories do not both continue once their members are in contact.
+    fn check_own_history(&mut self, host: usize, index: usize) -> Check {
         let lately = self.plan.load * 4;
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
         for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
@@ -134,11 +141,12 @@ impl World<'_> {
                     && is_long(self.account.contacts.get(&(*other, host)))
                     && is_long(self.account.forked.get(&(host.min(*other), host.max(*other))))
             };
-            if let Some(other) = self.first_set().find(has_reached).filter(|_| !self.account.has_short_fork) {
+            if let Some(other) = self.first_set().find(has_reached) {
                 let text = format!(
                     "node {host} acknowledges a history of its own, though node {other} serves and has reached it"
                 );
-                return Err(Violation::new("own history", text));
+                let excuse = self.account.has_short_fork.then_some(Excuse::ShortFork);
+                return self.forgive(Violation::new("own history", text), excuse.as_slice());
             }
         }
         Ok(())
@@ -157,22 +165,27 @@ impl World<'_> {
             let pair @ (one, other) = (from.min(to), from.max(to));
             let hosts = [&self.nodes[one], &self.nodes[other]];
             let fork = self.checker.histories.fork(hosts[0].seen.position(), hosts[1].seen.position());
-            let Some(decree) =
-                fork.filter(|_| self.are_of_first_set(one, other) && !self.are_two_sets(one, other))
-            else {
+            let Some(decree) = fork else { continue };
+            if !self.are_of_first_set(one, other) {
                 continue;
-            };
+            }
+            let are_ready = || hosts.iter().all(|host| host.is_ready(self.now));
+            if self.are_two_sets(one, other) {
+                if are_ready() {
+                    self.checker.excuses.add(Excuse::BlindFounders, "ready and different");
+                }
+                continue;
+            }
             let since = earlier.get(&pair).copied().unwrap_or(self.now);
             self.account.forked.insert(pair, since);
-            if self.now.since(since) >= FORK_DETECTION_TIMEOUT
-                && hosts.iter().all(|host| host.is_ready(self.now))
-            {
+            if self.now.since(since) >= FORK_DETECTION_TIMEOUT && are_ready() {
                 if !self.account.has_short_fork {
                     let text =
                         format!("nodes {one} and {other} are ready, with different states since {decree}");
                     return Err(Violation::new("ready and different", text));
                 }
-                (self.account.is_beyond, self.counts.undetected) = (true, 1);
+                self.checker.excuses.add(Excuse::ShortFork, "ready and different");
+                self.account.cause_of_fork.get_or_insert(Excuse::ShortFork);
             }
         }
         Ok(())

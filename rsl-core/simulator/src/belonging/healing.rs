@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::account::Loss;
 use super::checks::FORK_DETECTION_TIMEOUT;
 use crate::checker::Violation;
+use crate::excuses::Excuse;
 use crate::world::{Check, Node, Phase, World};
 use rsl_core_protocol::types::{Instant, MemberSet};
 
@@ -70,6 +71,7 @@ impl World<'_> {
             let process = self.nodes[host].process.as_ref();
             let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
             if self.account.number <= 1 && why.is_some_and(|why| why.contains("that the given list lacks")) {
+                self.excuse(Excuse::WrongList, "liveness");
                 self.wipe_machine(host, false);
                 self.start_machine(host)?;
             }
@@ -84,7 +86,11 @@ impl World<'_> {
         self.settle_second_set();
         for host in 0..self.plan.size() {
             // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files are deleted.
-            if self.nodes[host].has_refused || self.nodes[host].slips.has_deleted_files() {
+            if self.nodes[host].has_refused {
+                self.excuse(Excuse::RefusedCheckpoint, "no service");
+                self.stop_machine(host);
+            } else if self.nodes[host].slips.has_deleted_files() {
+                self.excuse(Excuse::DeletedLog, "no service");
                 self.stop_machine(host);
             }
             self.correct_list(host)?;
@@ -94,8 +100,13 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether the hosts that have lost nothing and have not forked are a majority, also in each proposed configuration.
     fn has_whole_majority(&self) -> bool {
+        self.excuse_for_outage().is_none()
+    }
+
+    /// Why the set need not serve. `None` if the hosts that have lost nothing and have not forked are a
+    /// majority, also in each proposed configuration.
+    fn excuse_for_outage(&self) -> Option<Excuse> {
         let account = &self.account;
         let is_sound = |host: usize| {
             let known = &self.nodes[host];
@@ -130,20 +141,23 @@ impl World<'_> {
         let is_old = |host: &Node| host.is_used && matches!(host.seen.loss, Some((Loss::Old { .. }, _)));
         let has_forked = self.first_set().any(|host| !self.follows_set(host));
         let is_restoring = account.is_restored && (has_forked || self.nodes.iter().any(is_old));
-        !is_restoring
-            && !account.has_short_fork
-            && has_majority(&account.members)
-            && open.all(|(_, members)| has_majority(members))
+        if is_restoring {
+            Some(Excuse::UnevenSnapshots)
+        } else if account.has_short_fork {
+            Some(Excuse::ShortFork)
+        } else if has_majority(&account.members) && open.all(|(_, members)| has_majority(members)) {
+            None
+        } else if account.misled.is_empty() {
+            Some(Excuse::NoMajority)
+        } else {
+            Some(Excuse::MisledElection)
+        }
     }
 
     fn demand_service(&mut self, rule: &'static str, when: &str) -> Check {
-        if self.has_whole_majority() {
-            let text =
-                format!("a majority that has lost nothing does not serve {when}: {}", self.describe_nodes());
-            return Err(Violation::new(rule, text));
-        }
-        self.counts.beyond += 1;
-        Ok(())
+        let text =
+            format!("a majority that has lost nothing does not serve {when}: {}", self.describe_nodes());
+        self.forgive(Violation::new(rule, text), self.excuse_for_outage().as_slice())
     }
 
     /// Wipes the members that have forked, waits for the other old directories, and then kills the primary.
@@ -186,6 +200,8 @@ impl World<'_> {
             {
                 self.trace
                     .note(self.now, &[53, host as u64], || format!("node {host} has forked, and is wiped"));
+                let excuse = if keeps_list { Excuse::WrongList } else { Excuse::MisledElection };
+                self.excuse(excuse, "old directory stays out");
                 self.wipe_machine(host, false);
                 self.start_machine(host)?;
             } else if is_overdue {

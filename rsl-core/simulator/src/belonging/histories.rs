@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use crate::checker::Violation;
 use crate::machine::{Call, StateAt};
-use crate::service::payload_of;
+use crate::service::{is_of_library, payload_of};
 use crate::world::Check;
 use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::{Vote, checksum};
 
 /// How the requests of the clients of a second set begin.
 pub(crate) const SECOND_SET_REQUEST: &str = "second ";
 
 /// A place in the tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct State(usize);
+pub(crate) struct State(usize);
 
 #[derive(Debug)]
 struct Entry {
@@ -32,12 +33,19 @@ pub(crate) struct Histories {
     by_digest: BTreeMap<[u64; 2], State>,
     /// The state of the latest process of each machine.
     present: BTreeMap<usize, State>,
+    /// The states that each request has led to, by its checksum. Only forks give it more than one.
+    results: BTreeMap<u64, Vec<State>>,
 }
 
 impl Histories {
     pub(crate) fn new() -> Histories {
         let empty = Entry { before: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
-        Histories { entries: vec![empty], by_digest: BTreeMap::new(), present: BTreeMap::new() }
+        Histories {
+            entries: vec![empty],
+            by_digest: BTreeMap::new(),
+            present: BTreeMap::new(),
+            results: BTreeMap::new(),
+        }
     }
 
     pub(super) fn state_of(&self, node: usize) -> State {
@@ -57,16 +65,48 @@ impl Histories {
                     let begins = |request: &[u8]| request.starts_with(client.as_bytes());
                     vote.request_slices().any(|request| begins(request) || begins(payload_of(request)))
                 };
-                self.after(self.state_of(node), *decree, *digest, ["request ", SECOND_SET_REQUEST].map(is_of))
+                let known = self.entries.len();
+                let state = self.after(
+                    self.state_of(node),
+                    *decree,
+                    *digest,
+                    ["request ", SECOND_SET_REQUEST].map(is_of),
+                );
+                if state.0 == known {
+                    self.add_requests(vote, state)?;
+                }
+                state
             }
-            Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
-                let text = || format!("node {node} loads a state of {decree} that nobody had");
-                self.find(*digest).ok_or_else(|| Violation::new("unknown state", text()))?
-            }
+            Call::Loaded(state) | Call::Finished(_, Some(state)) => self.state_with(node, *state)?,
             _ => return Ok(()),
         };
         self.present.insert(node, state);
         Ok(())
+    }
+
+    /// Checks that the requests which have led to a new state are not in its history already [DEC-12].
+    fn add_requests(&mut self, vote: &Vote, state: State) -> Check {
+        for request in vote.request_slices().filter(|request| !is_of_library(request)) {
+            let key = checksum(request);
+            if self.results.get(&key).into_iter().flatten().any(|earlier| self.contains(state, *earlier)) {
+                return Err(Violation::new(
+                    "DEC-12",
+                    format!("a request is executed again in {}", vote.decree()),
+                ));
+            }
+            self.results.entry(key).or_default().push(state);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_executed(&self, request: &[u8]) -> bool {
+        self.results.contains_key(&checksum(request))
+    }
+
+    /// Finds the state that a node has loaded, or shows to a reader.
+    pub(crate) fn state_with(&self, node: usize, (decree, digest): StateAt) -> Result<State, Violation> {
+        let text = || format!("node {node} has a state of {decree} that nobody had");
+        self.find(digest).ok_or_else(|| Violation::new("unknown state", text()))
     }
 
     fn find(&self, [count, hash, ..]: [u64; 4]) -> Option<State> {

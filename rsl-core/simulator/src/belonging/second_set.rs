@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::checker::Violation;
+use crate::excuses::Excuse;
 use crate::plan::{Fault, Step, member, node};
 use crate::process::Process;
 use crate::soundness::nodes_of;
@@ -149,7 +150,8 @@ impl World<'_> {
         let has_identity =
             known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
         if has_identity && self.may_be_misled(host) {
-            (self.phase, self.counts.undetected) = (Phase::Done, 1);
+            self.excuse(Excuse::OtherSet, "foreign identity");
+            self.phase = Phase::Done;
             Ok(())
         } else if self.checker.histories.has_requests_of(known.seen.state, other) {
             Err(Violation::new("foreign data", format!("node {host} has applied requests of the other set")))

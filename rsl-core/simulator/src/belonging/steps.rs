@@ -8,6 +8,7 @@ use super::account::Loss;
 use crate::app::SAVE;
 use crate::checker::Violation;
 use crate::disk::{Crash, SimDisk};
+use crate::excuses::Excuse;
 use crate::plan::{Step, member, member_set, node};
 use crate::soundness::{Soundness, nodes_of};
 use crate::world::{Check, Event, World};
@@ -236,12 +237,15 @@ impl World<'_> {
             self.retire(host);
         } else if self.has_other_list(host) {
             // The step that corrects the list starts the machine again.
+            self.excuse(Excuse::WrongList, "refused start");
             self.stop_machine(host);
         } else if self.nodes[host].has_damaged_directory()
             || self.account.relisted.contains(&host)
             || self.account.died_with_list.contains(&host)
         {
             // A directory that has voted with a wrong list may insist on it.
+            let is_damaged = self.nodes[host].has_damaged_directory();
+            self.excuse(if is_damaged { Excuse::BrokenFiles } else { Excuse::WrongList }, "refused start");
             self.wipe_machine(host, false);
             self.nodes[host].is_stopped = false;
         } else {

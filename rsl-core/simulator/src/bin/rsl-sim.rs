@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rsl_core_protocol::types::RareBranch;
-use rsl_sim::{Outcome, Profile, shrink, simulate};
+use rsl_sim::{Excuse, Outcome, Profile, Scope, shrink, simulate};
 
 const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases] [--json] [--keep-going]
                [--jobs N] [--no-shrink] [--reach-all]
@@ -20,7 +20,7 @@ Every seed is one simulated cluster. Exit code 1 when a rule was broken; the see
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
 way: its trace hash says so. Clusters run in N threads, as many as there are processors unless told; the output does not
 depend on it. The summary names the rare branches of engine and replay that no seed reaches; with --reach-all the exit
-code is then 1.";
+code is then 1. It is also 1 when more runs need an excuse than the ceilings of the profile and chance allow.";
 
 /// Like the macro of std, but it does not panic when the reader has gone: `rsl-sim --seed 1 --log full | head`.
 macro_rules! println {
@@ -145,9 +145,11 @@ fn main() -> ExitCode {
         println!("{}", json(&outcomes, &failures, &options, elapsed));
     } else {
         summary(&outcomes, failures.len(), elapsed);
+        summary_of_excuses(&outcomes, options.profile);
     }
     let has_gaps = options.reach_all && !gaps(&outcomes).is_empty();
-    if failures.is_empty() && !has_gaps { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let is_within_ceilings = above_ceiling(&outcomes, options.profile).is_empty();
+    if failures.is_empty() && !has_gaps && is_within_ceilings { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the seeds and passes their outcomes to `goes_on` in order, until it returns false.
@@ -253,6 +255,38 @@ fn gaps(outcomes: &[Outcome]) -> Vec<RareBranch> {
     rare(outcomes).filter(|(_, seeds)| *seeds == 0).map(|(branch, _)| branch).collect()
 }
 
+/// The excuses that were needed, each with the number of its runs.
+fn excuses(outcomes: &[Outcome]) -> impl Iterator<Item = (Excuse, usize)> {
+    let runs = |excuse| outcomes.iter().filter(|outcome| outcome.excuses.contains(excuse)).count();
+    Excuse::ALL.iter().map(move |excuse| (*excuse, runs(*excuse))).filter(|(_, runs)| *runs > 0)
+}
+
+fn excused_runs(outcomes: &[Outcome], scope: Scope) -> usize {
+    outcomes.iter().filter(|outcome| outcome.excuses.has_scope(scope)).count()
+}
+
+/// The scopes in which too many runs are excused.
+fn above_ceiling(outcomes: &[Outcome], profile: Profile) -> Vec<Scope> {
+    let is_above =
+        |scope: &Scope| scope.is_above_ceiling(profile, excused_runs(outcomes, *scope), outcomes.len());
+    Scope::ALL.into_iter().filter(is_above).collect()
+}
+
+fn summary_of_excuses(outcomes: &[Outcome], profile: Profile) {
+    let shares = Scope::ALL.map(|scope| {
+        let share = 100.0 * excused_runs(outcomes, scope) as f64 / outcomes.len() as f64;
+        format!("{scope:?} {share:.1} % (ceiling {} %)", scope.ceiling(profile))
+    });
+    println!("excused runs: {}", shares.join(", "));
+    let needed: Vec<_> = excuses(outcomes).map(|(excuse, runs)| format!("{excuse:?} {runs}")).collect();
+    if !needed.is_empty() {
+        println!("seeds that need an excuse: {}", needed.join(", "));
+    }
+    for scope in above_ceiling(outcomes, profile) {
+        println!("FAILED: too many runs need an excuse with the scope {scope:?}");
+    }
+}
+
 /// A hash over the trace hashes of all seeds.
 fn trace(outcomes: &[Outcome]) -> u64 {
     outcomes.iter().fold(0, |hash: u64, outcome| {
@@ -309,9 +343,12 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
         .collect();
     let counts: Vec<_> =
         totals(outcomes).iter().map(|(name, count)| format!("{}:{count}", quote(name))).collect();
+    let excused: Vec<_> = excuses(outcomes).map(|(excuse, runs)| format!("\"{excuse:?}\":{runs}")).collect();
+    let above: Vec<_> =
+        above_ceiling(outcomes, options.profile).iter().map(|scope| format!("\"{scope:?}\"")).collect();
     format!(
-        "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"unreached\":[{}],\"failures\":[{}]}}",
-        failures.is_empty(),
+        "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"excuses\":{{{}}},\"above_ceiling\":[{}],\"unreached\":[{}],\"failures\":[{}]}}",
+        failures.is_empty() && above.is_empty(),
         quote(name(options.profile)),
         outcomes.len(),
         trace(outcomes),
@@ -319,6 +356,8 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
         simulated(outcomes).as_secs_f64(),
         simulated(outcomes).as_secs_f64() / 60.0 / elapsed.as_secs_f64().max(0.001),
         counts.join(","),
+        excused.join(","),
+        above.join(","),
         gaps(outcomes).iter().map(|branch| format!("\"{branch:?}\"")).collect::<Vec<_>>().join(","),
         failed.join(",")
     )

@@ -122,13 +122,29 @@ impl Checker {
         })
     }
 
+    /// Whether a replica has acknowledged a vote that supersedes all that it has forgotten, and the set has
+    /// chosen a decree beyond that too.
+    pub(crate) fn has_outgrown_loss(&self, node: usize) -> bool {
+        let Facts { acked, forgot_through, .. } = self.facts[node];
+        acked.ballot >= forgot_through.ballot
+            && acked.decree.min(self.history.last_chosen()) > forgot_through.decree
+    }
+
     /// Records that a replica has lost its disk, and with it its promises and acknowledgements. What was chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         let tokens = std::mem::take(&mut self.facts[node].tokens);
         let owed = self.history.last_chosen_with(member(node));
         let forgot_in = self.facts[node].forgot_in.max(self.facts[node].acked_in);
-        self.facts[node] =
-            Facts { tokens, owed, forgot_in, forgot_at: self.history.last_chosen(), ..Facts::default() };
+        let ballot = self.facts[node].spoken.max(self.facts[node].forgot_through.ballot);
+        let forgot_through = Position::new(self.history.last_proposed(), ballot);
+        self.facts[node] = Facts {
+            tokens,
+            owed,
+            forgot_in,
+            forgot_through,
+            forgot_at: self.history.last_chosen(),
+            ..Facts::default()
+        };
         self.history.forgotten(member(node));
     }
 }

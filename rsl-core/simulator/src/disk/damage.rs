@@ -246,9 +246,20 @@ impl SimDisk {
         })
     }
 
-    /// Forgets the holes, because a successful start has cut them off.
-    pub(crate) fn holes_are_cut(&self) {
-        self.condition.lock().wounds.retain(|wound| matches!(wound, Wound::Page { .. }));
+    /// Whether a power failure has left holes, and nothing else is damaged.
+    pub(crate) fn has_only_holes(&self) -> bool {
+        let wounds = &self.condition.lock().wounds;
+        !wounds.is_empty() && wounds.iter().all(|wound| matches!(wound, Wound::Holes { .. }))
+    }
+
+    /// After a successful start, forgets the holes, which are cut off, and the damage of files that are gone.
+    pub(crate) fn forget_past_damage(&self) {
+        let state = self.state();
+        self.condition.lock().wounds.retain(|wound| match wound {
+            // A power failure may bring a deleted file back.
+            Wound::Page { file, .. } => is_used(&state, *file) || state.names != state.durable_names,
+            Wound::Holes { .. } => false,
+        });
     }
 
     /// Undoes the damage in the files that are still in use. Returns false if a damaged file is gone or set aside.

@@ -47,6 +47,20 @@ impl Audit {
         self.applied.contains_key(&(id.client, id.number))
     }
 
+    /// Keeps the history up to this decree, where another one branches off.
+    pub(super) fn forget_after(&mut self, last: Decree) {
+        self.applied.retain(|_, (at, ..)| at.decree <= last);
+        self.times.retain(|decree, _| *decree <= last);
+        self.resets.retain(|decree, _| *decree <= last);
+        self.keys.retain(|(_, at), _| at.decree <= last);
+    }
+
+    /// Whether the time has been reset between the last use of a key and this position.
+    pub(super) fn is_reset_since_use(&self, key: &Key, at: Position) -> bool {
+        let used = self.keys.range((key.hash[0], Position::default())..(key.hash[0], at)).next_back();
+        used.is_some_and(|((_, used), _)| self.resets.range(used.decree..at.decree).next().is_some())
+    }
+
     /// The version of the set after the newest decree that any member has executed.
     pub(super) fn version(&self) -> u32 {
         self.times.last_key_value().map_or(0, |(_, (_, version))| *version)

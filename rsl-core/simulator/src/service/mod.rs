@@ -3,6 +3,7 @@
 mod application;
 mod audit;
 mod build;
+mod forks;
 mod population;
 mod store;
 mod subscriber;
@@ -25,6 +26,7 @@ use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
 pub(crate) use build::{Build, DigestChange, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
+use forks::StateId;
 pub(crate) use population::{Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 use subscriber::Subscriber;
@@ -48,6 +50,9 @@ pub(crate) struct Executed {
     commands: u64,
     time: Time,
     version: u32,
+    /// The states before and after the decree.
+    from: StateId,
+    to: StateId,
 }
 
 impl Callers<Vec<u8>> for Executed {
@@ -163,10 +168,12 @@ impl Service {
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
         assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
         let (mut executed, before) = (Executed::default(), self.core.state().application().data.app.count);
+        executed.from = self.state_id();
         let (due_digest, error) = match self.core.apply_decree(vote, &self.member(set, now), &mut executed) {
             Ok(due) => (due, None),
             Err(error) => (None, Some(error)),
         };
+        executed.to = self.state_id();
         let state = self.core.state();
         let data = &state.application().data;
         if error.is_none() {
@@ -180,6 +187,13 @@ impl Service {
             version: state.application().version,
             ..executed
         }
+    }
+
+    fn state_id(&self) -> StateId {
+        let state = self.core.state();
+        let app = &state.application().data.app;
+        let commands = (app.count > 0).then_some((app.hash, app.last_seq));
+        StateId { commands, time: state.time(), version: state.rules().version }
     }
 
     /// Ends a digest at the time `now`.

@@ -16,6 +16,7 @@ use rsl_core_protocol::wire::{Vote, checksum};
 use super::application::is_of_spoiled_state;
 use super::audit::{Audit, Check, fingerprint};
 use super::build::needs;
+use super::forks::Forks;
 use super::{Executed, POISON, STRAY, Service, without_version};
 use crate::app::SAVE;
 use crate::checker::Violation;
@@ -110,12 +111,12 @@ pub(crate) struct Population {
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
     by_request: BTreeMap<u64, usize>,
-    audit: Audit,
-    /// The audit sees every execution. It knows one history, so it ends with the first slip.
-    pub(crate) is_audited: bool,
+    forks: Forks,
     /// How often a member has answered a repeat: from its table at once, and when it executed the repeat.
     pub(crate) repeats_kept_out: u64,
     pub(crate) repeats_executed: u64,
+    /// How often a key was repeated across a reset of the time.
+    pub(crate) repeats_across_resets: u64,
 }
 
 impl Population {
@@ -133,11 +134,15 @@ impl Population {
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
-            audit: Audit::default(),
-            is_audited: true,
+            forks: Forks::new(),
             repeats_kept_out: 0,
             repeats_executed: 0,
+            repeats_across_resets: 0,
         }
+    }
+
+    pub(crate) const fn allow_forks(&mut self) {
+        self.forks.are_allowed = true;
     }
 
     /// Reads the wall clock of a node. Now and then the clock first jumps forward or back.
@@ -194,7 +199,8 @@ impl Population {
         let client = self.rng.index(2 * CLIENTS);
         let number = self.numbers.get_mut(client)?;
         let last = RequestId { client: client as u64, number: *number };
-        *number += u64::from(self.rng.chance(if self.audit.is_applied(last) { 700 } else { 200 }));
+        let is_applied = self.forks.audits().any(|audit| audit.is_applied(last));
+        *number += u64::from(self.rng.chance(if is_applied { 700 } else { 200 }));
         let is_delayed = self.rng.chance(50);
         Some(RequestId { number: *number - u64::from(is_delayed), ..last })
     }
@@ -241,9 +247,9 @@ impl Population {
             Submission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
             Submission::Known(answer) => {
                 self.repeats_kept_out += 1;
-                if self.is_audited {
-                    self.audit.repeated(numbered, core.state().next_position(), &answer)?;
-                }
+                let next = core.state().next_position();
+                let (audit, next) = self.forks.audit_at(at.service.state_id(), next)?;
+                audit.repeated(numbered, next, &answer)?;
             }
             Submission::NotLeader | Submission::Recovering => {}
         }
@@ -297,7 +303,7 @@ impl Population {
     }
 
     pub(crate) fn set_version(&self) -> u32 {
-        self.audit.version()
+        self.forks.audits().map(Audit::version).max().unwrap_or_default()
     }
 
     pub(crate) fn proposed(&mut self, vote: &Vote) {
@@ -309,7 +315,11 @@ impl Population {
 
     /// Checks the execution of a vote. Call it for every execution at every member, replays included.
     pub(crate) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
-        self.audit.executed(vote, executed)?;
+        if executed.error.is_some() && executed.outcomes.is_empty() {
+            return Ok(());
+        }
+        let branch = self.forks.follow(vote.decree(), executed.from, executed.to)?;
+        branch.audit.executed(vote, executed)?;
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(&executed.outcomes) {
             if [POISON, STRAY].iter().any(|start| payload_of(request).starts_with(*start)) {
                 self.planted.insert(Position { decree: vote.decree(), index });
@@ -322,11 +332,18 @@ impl Population {
                 self.spoiled.extend(is_of_spoiled_state(record.digest).then_some(record));
             }
             self.repeats_executed += u64::from(matches!(done, Done::Repeated(_)));
+            let at = Position { decree: vote.decree(), index };
+            if let Done::Repeated(_) = done
+                && let Ok(Request { kind: Kind::Keyed(key), .. }) = Request::parse(request)
+            {
+                self.repeats_across_resets += u64::from(branch.audit.is_reset_since_use(&key, at));
+            }
             if let Done::Applied(_) = done
                 && let Some(write) = self.by_request.get(&checksum(request))
             {
-                let (write, at) = (&mut self.forwarded[*write], Position { decree: vote.decree(), index });
-                let first = *write.applied.get_or_insert(at);
+                let first = *branch.writes.entry(*write).or_insert(at);
+                let write = &mut self.forwarded[*write];
+                write.applied = Some(at);
                 if first != at {
                     return Err(Violation::new(
                         "at most once",

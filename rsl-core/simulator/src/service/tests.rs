@@ -202,3 +202,21 @@ fn a_write_that_was_not_taken_must_not_be_applied() {
     }
     assert_eq!(rules, ["at most once", "not executed"].into());
 }
+
+#[test]
+fn each_branch_of_a_fork_applies_a_request_once() {
+    let numbered = Kind::Checked(RequestId { client: 1, number: 1 }).bare(None);
+    let mut clients = Population::new(Rng::new(1, 0));
+    clients.allow_forks();
+    for decree in [2, 3] {
+        let service = started(Service::in_memory(false, true, &Build::default()));
+        for vote in [vote(1, vec![command()]), vote(decree, vec![numbered.clone()])] {
+            clients.executed(&vote, &service.execute(&vote, None, START)).unwrap();
+        }
+        let repeat = vote(4, vec![numbered.clone()]);
+        let right = service.execute(&repeat, None, START);
+        clients.clone().executed(&repeat, &right).unwrap();
+        let wrong = Executed { outcomes: vec![Done::Applied(Vec::new())], commands: 1, ..right };
+        assert_eq!(clients.clone().executed(&repeat, &wrong).unwrap_err().rule, "at most once");
+    }
+}

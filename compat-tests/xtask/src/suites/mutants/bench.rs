@@ -143,6 +143,9 @@ impl Bench {
             _ => return Ok(caught("the simulator dies", &status.to_string(), None)),
         };
         let Some(failure) = result["failures"].as_array().and_then(|failures| failures.first()) else {
+            if let Some(scope) = result["above_ceiling"][0].as_str() {
+                return Ok(caught("too many excused runs", scope, None));
+            }
             ensure!(status.success() && result["seeds"] == seeds, "the simulator says {result}");
             return Ok(Verdict::Green);
         };

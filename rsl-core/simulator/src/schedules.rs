@@ -1,0 +1,166 @@
+//! Rare courses of events, written as schedules of faults. A pinned seed loses its meaning when the generator
+//! changes, so each test names its faults, and asserts that a run gets where it is meant to.
+
+use std::time::Duration;
+
+use super::disk::{Harm, Loss};
+use super::excuses::Excuse;
+use super::plan::{Fault, Incident, Plan, Profile, Stop};
+use super::service::Flaw;
+use super::soundness::{Soundness, voters_of};
+use super::trace::Trace;
+use super::world::World;
+use rsl_core_protocol::types::{ProtocolVersion, RareBranch};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MOMENT: Duration = Duration::from_millis(50);
+/// The timing is left to the seed, so a test tries up to this many runs.
+const MAX_RUNS: usize = 60;
+
+/// Sets of a `Replicated` with the shipped defaults and a sound network, and these faults at their seconds.
+fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
+    let plans = (0..).map(|seed| Plan::new(seed, Profile::Belonging));
+    plans.filter(|plan| plan.service.is_replicated).take(MAX_RUNS).map(move |plan| Plan {
+        initial: members,
+        models: vec![false; members],
+        versions: vec![ProtocolVersion::V6; members],
+        slips: None,
+        preferred: None,
+        journal: None,
+        journal_in_memory: false,
+        non_voting: 0,
+        load: MOMENT,
+        safety: SECOND * 30,
+        faults: faults.iter().map(|(at, fault)| (SECOND * *at, fault.clone())).collect(),
+        ..plan
+    })
+}
+
+/// Runs the plans until a run has had an event after which `is_reached` holds. None may break a rule.
+#[track_caller]
+fn reach(plans: impl Iterator<Item = Plan>, is_reached: impl Fn(&World<'_>) -> bool) {
+    for plan in plans {
+        let mut world = World::new(&plan, Trace::new(None));
+        let mut has_reached = false;
+        let result = world.run_watched(|world| has_reached |= is_reached(world));
+        assert_eq!(result, Ok(()), "seed {}", plan.seed);
+        if has_reached || is_reached(&world) {
+            return;
+        }
+    }
+    panic!("no run gets there");
+}
+
+/// The question to the application must not wait for the state that the skip is to bring back [V7-50].
+#[test]
+fn a_skip_is_agreed_while_the_application_is_asked_about_each_message() {
+    let plans = sets(3, &[]).map(|mut plan| {
+        plan.node.accept_all_messages = false;
+        plan.service.incident = Some(Incident::Poison { immune: None });
+        plan
+    });
+    reach(plans, |_| RareBranch::SkipAgreed.take_count() > 0);
+}
+
+#[test]
+fn a_handover_succeeds_between_idle_votes() {
+    let faults =
+        [0, 1, 2].map(|node| (8 + 4 * node, Fault::HandOver { node: node as usize, at_primary: true }));
+    let plans = sets(3, &faults).map(|mut plan| {
+        plan.writes = 0;
+        plan.service.fast_failover = 0;
+        plan.settings.heartbeat_interval = MOMENT;
+        plan
+    });
+    reach(plans, |world| RareBranch::TookOver.take_count() > 0 && !world.is_healed());
+}
+
+/// It must wait, and not begin a new history [HARD-395].
+#[test]
+fn an_old_directory_ends_up_as_the_only_voter() {
+    let faults = [
+        (5, Fault::OldDirectory { node: 0, is_late: false, lasts: SECOND * 10 - MOMENT }),
+        (15, Fault::Replace { members: vec![0] }),
+    ];
+    reach(sets(3, &faults).map(|plan| Plan { checks_changes: false, ..plan }), |world| {
+        let known = &world.nodes[0];
+        let status = known.process.as_ref().map(|process| process.node.status());
+        known.soundness == Soundness::Lost
+            && status.is_some_and(|status| voters_of(&status.state_members) == [0])
+    });
+}
+
+#[test]
+fn a_wiped_member_catches_up_between_long_votes() {
+    let mut faults = vec![(10, Fault::Lose { node: 0, loss: Loss::Disk, down: SECOND })];
+    faults.extend((10..30).map(|at| (at, Fault::LongRequest)));
+    reach(sets(3, &faults).map(|plan| Plan { long_packet_takes: SECOND * 2, ..plan }), |world| {
+        let known = &world.nodes[0];
+        RareBranch::LongMessage.take_count() > 0
+            && known.soundness == Soundness::Lost
+            && known.process.is_some()
+    });
+}
+
+/// The audit checks the answer of each repeat [V7-62].
+#[test]
+fn a_key_is_repeated_across_a_reset_of_the_time() {
+    let plans = sets(3, &[]).map(|mut plan| {
+        plan.service.is_timed = true;
+        plan.service.forwards = 1000;
+        plan.service.incident = Some(Incident::TimeAhead);
+        plan
+    });
+    reach(plans, |world| world.checker.population.repeats_across_resets > 0);
+}
+
+#[test]
+fn a_damaged_member_starts_with_a_bad_build() {
+    let faults = [10, 15, 20, 25].map(|at| (at, Fault::Harm { node: 0, harm: Harm::Flip, down: MOMENT }));
+    let plans = sets(3, &faults).map(|mut plan| {
+        plan.repairs = true;
+        plan.service.has_digest = true;
+        plan.service.incident = Some(Incident::BadRelease(Flaw::Loads));
+        plan
+    });
+    reach(plans, |world| {
+        let known = &world.nodes[0];
+        known.build.has(Flaw::Loads) && known.process.as_ref().is_some_and(|process| process.is_repaired)
+    });
+}
+
+/// The `unaware` nodes are cut off from before the copy of node 2's directory until its return. From then on,
+/// nodes 0 and 1 are.
+fn old_directory_among(unaware: &[usize]) -> Vec<(u32, Fault)> {
+    vec![
+        (4, Fault::Split { side: unaware.to_vec(), stop: Stop::Lose, lasts: SECOND * 16 }),
+        (5, Fault::OldDirectory { node: 2, is_late: false, lasts: SECOND * 15 }),
+        (20, Fault::Split { side: vec![0, 1], stop: Stop::Lose, lasts: SECOND * 10 }),
+    ]
+}
+
+/// With three witnesses no excuse is even open, and with two the run needs one [V7-46].
+#[test]
+fn three_of_five_detect_an_old_directory() {
+    reach(sets(5, &old_directory_among(&[4])), |world| {
+        assert_eq!(world.open_excuses(), []);
+        RareBranch::Outdated.take_count() > 0
+    });
+    reach(sets(5, &old_directory_among(&[3, 4])), |world| {
+        world.checker.excuses.contains(Excuse::OldDirectory)
+    });
+}
+
+/// Without `repair_damage`, a hole in an append keeps a replica from starting [STOR-20].
+#[test]
+fn a_log_with_a_hole_needs_a_repair() {
+    let faults: Vec<_> = (5..30).map(|at| (at, Fault::Holes { node: 0, down: MOMENT })).collect();
+    let plans = sets(3, &faults).map(|plan| Plan {
+        repairs: false,
+        zeroes_ahead: 0,
+        long_requests: true,
+        sync: MOMENT,
+        ..plan
+    });
+    reach(plans, |world| world.checker.excuses.contains(Excuse::TornAppend) && world.counts.refused > 0);
+}
