@@ -72,7 +72,7 @@ groups:
           severity: critical
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have different states"
-          description: "The same commands have had different results. `rsl check` names the members that differ."
+          description: "The same commands have had different results, or the digest depends on the process. `rsl check` names the members that differ."
           runbook: "docs/RECOVERY.md#a-state-contradicts-the-log"
       - alert: RslAnswersDiffer
         expr: rsl_answers_differ == 1

@@ -340,6 +340,7 @@ impl World<'_> {
             || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
             || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
             || known.build.flaw.is_some()
+            || self.has_digest_failed_proof(node)
             || known.process.as_ref().is_some_and(is_too_old)
             || ((self.course.is_open() || known.has_refused)
                 && known.process.as_ref().is_some_and(is_excused));

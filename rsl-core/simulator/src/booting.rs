@@ -51,6 +51,7 @@ impl World<'_> {
         }
         self.swap(node);
         self.upgrade_service(node);
+        self.plant_defect(node);
         let is_legacy = self.is_legacy(node);
         let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
         let is_listed = self.is_mixed_up() || self.gets_founding_list(node);

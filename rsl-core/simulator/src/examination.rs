@@ -139,8 +139,11 @@ impl World<'_> {
             return Ok(());
         }
         // The clients may have submitted far more than the set can commit in any given time. So that backlog only has to shrink.
-        let backlog = self.checker.open_requests(node).count();
-        if task == Task::EndRequests && backlog < examination.backlog {
+        // The request for a digest, which readiness needs, waits behind the backlog of all members.
+        let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
+        let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
+        let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
+        if (task == Task::EndRequests || awaits_digest) && backlog < examination.backlog {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
@@ -152,6 +155,8 @@ impl World<'_> {
         // Secondaries notice a dead connection between them only at the next report [V7-43].
         let bound =
             bound + Duration::from_micros(if task == Task::Report { MAX_REPORT_GAP_MICROS } else { 0 });
+        // After a start or a copy, readiness waits for a digest, which may be twenty digests away [V7-58].
+        let bound = bound + self.plan.durations.digest * if task == Task::BeReady { 20 } else { 0 };
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
         let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);

@@ -111,6 +111,7 @@ excuses! {
     UnwitnessedBuild: Safety, waives [SOUND_STATE, &["incident", "liveness"]], rows [
         "A set's only voter starts with a build that loads or replays wrongly",
         "All running members have a new build that applies new commands wrongly",
+        "A majority of the voters loses the same data before any of them is checked",
         "No member of a majority has a state that matches the digests in the log",
     ];
 

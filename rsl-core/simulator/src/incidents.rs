@@ -131,6 +131,10 @@ impl World<'_> {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             return self.check_release(node);
         }
+        self.check_flawed_state(node)?;
+        if self.plan.service.spoils_stores() {
+            return Ok(());
+        }
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let now = process.clock.shows(self.now);
         if process.machine.service().is_some_and(|service| service.is_spoiled()) {

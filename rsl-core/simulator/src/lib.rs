@@ -92,6 +92,7 @@ mod event;
 mod examination;
 mod excuses;
 mod faults;
+mod flawed_states;
 mod handover;
 mod history;
 mod identity;

@@ -22,6 +22,7 @@ impl World<'_> {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
         self.demand_progress();
         self.network.heal();
+        self.correct_defect();
         if self.plan.slips.is_none() {
             self.replace_bad_builds();
         }

@@ -184,7 +184,8 @@ impl Plan {
                 .with_defaults()
                 .with_mistakes(profile)
                 .with_durations()
-                .with_slips();
+                .with_slips()
+                .with_defect();
         } else if profile == Profile::Belonging {
             return Plan::belonging(seed);
         }

@@ -300,6 +300,7 @@ impl World<'_> {
         {
             return Ok(());
         }
+        self.check_promotions(&present, next)?;
         self.note_partitions();
         let are_apart = |one: MemberId, other: MemberId| {
             let pair = node_of(one).zip(node_of(other)).map(|(one, other)| (one.max(other), one.min(other)));

@@ -11,6 +11,7 @@ use super::counts::Counts;
 use super::disk::SimDisk;
 pub(super) use super::event::Event;
 use super::examination::Examination;
+use super::flawed_states::FlawedStates;
 use super::identity::REDIAL_INTERVAL;
 use super::incidents::Course;
 use super::misreport::Misreport;
@@ -162,6 +163,7 @@ pub(super) struct World<'a> {
     pub(super) identity_is_lost: bool,
     /// A member of another set. It answers transfers at the address of a node that is down.
     pub(super) other_set: Option<super::machine::Machine>,
+    pub(super) flawed_states: FlawedStates,
     pub(super) changes: Vec<Change>,
     pub(super) operators: super::wishes::Operators,
     pub(super) decay: super::decay::Decay,
@@ -204,6 +206,7 @@ impl<'a> World<'a> {
             set_identity: None,
             identity_is_lost: false,
             other_set: None,
+            flawed_states: FlawedStates::new(plan.seed),
             changes: Vec::new(),
             operators: Default::default(),
             decay: super::decay::Decay::new(plan.seed),

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use rsl_core::node::samples_differ;
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::ServiceReport;
 use rsl_core::wire::admin::{Findings, Request};
+use rsl_core::wire::{Checked, ServiceReport};
 use serde_json::json;
 
 use super::set::{Set, Step};
 use super::{Common, Done, line};
 
-/// The members need this long to find the first position of a difference.
+/// The members need this long to record a digest, or to find the first position of a difference.
 const NARROWING_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The time that a primary gets to finish a digest that the others already have.
@@ -59,6 +59,23 @@ impl Survey {
         reports.filter(|(_, report)| report.state.as_ref().is_none_or(|state| state.is_sound))
     }
 
+    fn with_digest(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> {
+        self.reports().filter(|(_, report)| report.failed_digest.is_none())
+    }
+
+    /// A line for each working member whose state no digest in the log has confirmed.
+    fn unchecked(&self) -> impl Iterator<Item = String> {
+        self.reports().filter_map(|(id, report)| {
+            let why = match (&report.failed_digest, report.checked?) {
+                (Some(why), _) => String::from_utf8_lossy(why),
+                (None, Checked::NoDigest | Checked::Matched) => return None,
+                (None, Checked::NotComparable) => "too few members have its kind of digest".into(),
+                (None, _) => "it has yet to reproduce an agreed digest".into(),
+            };
+            Some(format!("the state of member {id} is unchecked: {why}"))
+        })
+    }
+
     fn offers_digests(&self) -> bool {
         self.found.values().all(|findings| findings.has_digest) && self.reports().count() > 0
     }
@@ -69,9 +86,9 @@ impl Survey {
             let of = |(id, report): (MemberId, &ServiceReport)| {
                 Some((id, report.digests.iter().find(|(at, _)| *at == decree)?.1))
             };
-            Some((decree, self.reports().map(of).collect::<Option<_>>()?))
+            Some((decree, self.with_digest().map(of).collect::<Option<_>>()?))
         };
-        self.reports().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
+        self.with_digest().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
     }
 
     /// The members that answer, but whose states are not compared. They may not have said yet what they have found.
@@ -178,7 +195,8 @@ fn with_digests(set: &mut Set) -> Result<Survey, String> {
             ));
         }
         let has_all = |after: &Decree| survey.digests().is_some_and(|(decree, _)| decree > *after);
-        Ok(match demanded.as_ref().map_or(true, has_all) || !survey.offers_digests() {
+        let expects_none = !survey.offers_digests() || survey.with_digest().next().is_none();
+        Ok(match demanded.as_ref().map_or(true, has_all) || expects_none {
             true => Step::Done(survey),
             false => Step::Waits("not every member has taken its digest yet".to_owned()),
         })
@@ -190,10 +208,16 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
     if survey.offers_digests() {
         survey = with_digests(set)?;
     }
-    let (differences, begun) = (survey.differences(), Instant::now());
-    while survey.lacks_position() && begun.elapsed() < NARROWING_TIMEOUT {
+    let mut differences = survey.differences();
+    let begun = Instant::now();
+    while begun.elapsed() < NARROWING_TIMEOUT
+        && (survey.lacks_position() || (differences.is_empty() && survey.unchecked().next().is_some()))
+    {
         std::thread::sleep(NARROWING_TIMEOUT / 12);
         survey = Survey::take(set);
+        if differences.is_empty() {
+            differences = survey.differences();
+        }
     }
     let digests = survey.digests().filter(|_| survey.offers_digests());
     let lacks_digests = (survey.offers_digests() && digests.is_none())
@@ -202,6 +226,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         .into_iter()
         .chain(survey.findings())
         .chain(survey.left_out())
+        .chain(survey.unchecked())
         .chain(survey.silent.clone())
         .chain(lacks_digests);
     let problems: Vec<String> = problems.map(line).collect();

@@ -14,7 +14,7 @@ use super::Executor;
 use crate::engine::Event;
 use crate::files::{Files, Watch, send_state};
 use crate::replicated::saved_by;
-use crate::shared::NodeState;
+use crate::shared::{NodeState, ServiceState};
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
 use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
 use crate::wire::admin::{Answer, Request};
@@ -53,6 +53,16 @@ pub enum Recipient {
 }
 
 impl Recipient {
+    /// Whether the state is checked far enough. A backup outvotes nobody, and programs take one right after
+    /// a start.
+    fn may_have(self, service: &ServiceState) -> bool {
+        match self {
+            Recipient::Member(_) | Recipient::Spare(_) => service.may_give_state(),
+            Recipient::Backup => service.is_checked_since_delegation(),
+            Recipient::UncheckedBackup => true,
+        }
+    }
+
     /// Whether the state goes into a file, and not to a member.
     #[must_use]
     pub const fn is_backup(self) -> bool {
@@ -148,7 +158,7 @@ impl<'a> Executor<'a> {
             return Err(refused("it has to copy a state itself"));
         } else if !recipient.is_backup() && state.service.verdict().is_some_and(|verdict| verdict.stops) {
             return Err(refused("its state contradicts the log"));
-        } else if recipient != Recipient::UncheckedBackup && !state.service.may_give_state() {
+        } else if !recipient.may_have(&state.service) {
             return Err(refused("its state has yet to match an agreed digest"));
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));

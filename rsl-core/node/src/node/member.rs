@@ -378,7 +378,7 @@ impl Member {
             has_other_history: self.summaries.has_other_history(),
             has_lost_files: self.file_watch.has_lost(),
             awaited_identity: self.identity.awaited(&cx.core),
-            awaited_confirmation: self.service.awaited_confirmation(cx),
+            awaited_check: self.service.awaited_check(cx),
         }
     }
 

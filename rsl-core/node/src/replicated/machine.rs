@@ -306,10 +306,13 @@ impl<A: Application> Core<A> {
         (applied.decree, applied.time) = (state.decree, state.time);
         // A batch that only records a digest does not count as a state change. Otherwise every digest would trigger another digest.
         if !head.is_some_and(|head| head.only_records) {
-            (applied.changed_at, applied.is_unchecked) =
-                (state.decree, head.is_none_or(|head| head.check.is_none()));
+            applied.changed_at = state.decree;
+            applied.has_new_commands = head.is_none_or(|head| head.check.is_none());
+            if applied.joined_at.is_none_or(|joined| state.decree <= joined) {
+                applied.to_check = state.decree;
+            }
         }
-        if !applied.is_unchecked {
+        if !applied.has_new_commands {
             applied.checked_at = applied.changed_at;
         }
         applied.has_sealed_command |= head.is_some_and(|head| head.is_sealed);
@@ -359,14 +362,18 @@ impl<A: Application> Core<A> {
         let applied = &mut *service.applied.lock();
         applied.ended_check = due.decree;
         applied.digest_count += 1;
-        (applied.digest_took, applied.lacks_digest) = (took, digest.is_err());
+        applied.digest_took = took;
+        applied.failed_digest = digest.as_ref().err().map(|error| format!("its digest fails: {error}"));
+        service.has_news.store(true, Ordering::Relaxed);
         match digest {
             Ok(digest) => {
                 applied.digests.push_back((due.decree, digest));
                 applied.agreement.take_digest(due.decree, digest);
-                service.has_news.store(true, Ordering::Relaxed);
             }
-            Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
+            Err(error) => {
+                RareBranch::DigestFailed.reached();
+                tracing::warn!(%error, "the application cannot give a digest of its state");
+            }
         }
         if applied.digests.len() > MAX_DIGESTS {
             applied.digests.pop_front();
@@ -433,6 +440,8 @@ impl<A: Application> Core<A> {
         (applied.delegated, applied.last_delegated) = (None, None);
         applied.agreement = Agreement::new(service.digest_kind());
         let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
+        applied.joined_at = None;
+        applied.to_check = covered.unwrap_or(state.decree);
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
@@ -509,7 +518,7 @@ impl<A: Application> Core<A> {
         match sharing {
             Sharing::Unseen => {
                 let digest =
-                    self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
+                    self.traits.has_digest.then(|| caught(|| state.application.digest())).transpose();
                 Some(proof(create, digest, self.objects))
             }
             Sharing::Seen => {

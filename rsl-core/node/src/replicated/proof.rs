@@ -29,10 +29,11 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 /// Creates the check that verifies a checkpoint of a state. `expected` is the state's digest, if it has one.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
-    expected: Option<u64>,
+    expected: io::Result<Option<u64>>,
     objects: Objects,
 ) -> Proof {
     let run = move |from: &mut dyn Read| {
+        let expected = expected.map_err(|error| format!("the digest of the state fails: {error}"))?;
         let load = || {
             let (version, mut fresh) = (load_head(from)?.0.version, create());
             fresh.load(from)?;

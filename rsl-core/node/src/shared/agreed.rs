@@ -1,6 +1,6 @@
 //! Compares this member's state with the digests in the log. Only this comparison decides whether a state is wrong [V7-58].
 
-use crate::types::Decree;
+use crate::types::{Decree, RareBranch};
 
 /// How a build computes the digest of its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -128,6 +128,8 @@ pub(crate) struct Agreement {
     /// The decree of the newest digest in the log that the state has matched, or that this build is not required to match. A digest counts
     /// only if a majority or an operator has declared it correct.
     pub(crate) reproduced: Decree,
+    /// The newest of those digests that the state has really been compared with.
+    pub(crate) matched: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
     /// True if the state matched one digest in the log and then, with the same build, failed to match a later one. The fault is then in the
@@ -257,6 +259,9 @@ impl Agreement {
             }
             (Basis::OlderBuild(_), _) => {}
             (basis, false) => {
+                if last.is_none() {
+                    RareBranch::LoadRefuted.reached();
+                }
                 // Keep the first mismatch, because it is closest to where the state diverged.
                 if basis == Basis::Operator || self.contradicted.is_none_or(|first| first.basis != basis) {
                     self.contradicted = Some(record);
@@ -264,6 +269,7 @@ impl Agreement {
                 self.is_inherited = false;
             }
             (basis, true) => {
+                self.matched = record.decree;
                 self.reproduced = self.reproduced.max(record.decree);
                 self.applied_by = self.kind.map_or(0, |kind| kind.version);
                 let lifted = self.contradicted.take_if(|_| basis == Basis::Operator || self.is_inherited);

@@ -13,7 +13,7 @@ use super::{
 use crate::format::{Repair, Repairs};
 use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
-use crate::wire::Vote;
+use crate::wire::{Checked, Vote};
 
 /// The number of newest digests that a member keeps and reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
@@ -89,13 +89,20 @@ pub(crate) struct Applied {
     /// digest.
     pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
-    pub(crate) is_unchecked: bool,
+    pub(crate) has_new_commands: bool,
     /// The last decree that contained a digest request.
     pub(crate) checked_at: Decree,
     /// The last decree that may have changed the state.
     pub(crate) changed_at: Decree,
-    /// The last attempt to take a digest has failed.
-    pub(crate) lacks_digest: bool,
+    /// The last chosen decree when the member first followed a serving set with this state.
+    pub(crate) joined_at: Option<Decree>,
+    /// What `changed_at` was at `joined_at`. A digest of this decree or a later one covers all that the
+    /// member has loaded, replayed and caught up on.
+    pub(crate) to_check: Decree,
+    /// The members cannot be expected to agree on a digest of this member's kind.
+    pub(crate) is_incomparable: bool,
+    /// Why the last digest has failed.
+    pub(crate) failed_digest: Option<String>,
     /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
@@ -115,8 +122,31 @@ impl Applied {
     /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application provides no digest.
     pub(crate) fn reproduced(&self) -> Option<Decree> {
         let agreement = &self.agreement;
-        let reproduced = if agreement.verdict().is_some() { Decree::ZERO } else { agreement.reproduced };
-        (agreement.kind.is_some() && !self.lacks_digest).then_some(reproduced)
+        let is_void = agreement.verdict().is_some() || self.failed_digest.is_some();
+        agreement.kind.is_some().then_some(if is_void { Decree::ZERO } else { agreement.reproduced })
+    }
+
+    /// How far the state is checked, if only a digest of `decree` or a later one counts [V7-58].
+    fn checked_from(&self, decree: Decree) -> Checked {
+        let agreement = &self.agreement;
+        if agreement.kind.is_none() {
+            Checked::NoDigest
+        } else if agreement.verdict().is_some() {
+            Checked::Contradicted
+        } else if self.failed_digest.is_some() && agreement.matched < decree.max(Decree(1)) {
+            Checked::Unchecked
+        } else if agreement.matched >= decree {
+            Checked::Matched
+        } else if self.is_incomparable || agreement.reproduced >= decree {
+            Checked::NotComparable
+        } else {
+            Checked::Unchecked
+        }
+    }
+
+    /// How far the state with which this member began to follow the set is checked.
+    pub(crate) fn checked(&self) -> Checked {
+        self.checked_from(self.to_check)
     }
 
     /// The decree of the last digest that this member left to the secondaries to compute, if that digest is not in the log yet.
@@ -160,8 +190,8 @@ pub struct ServiceState {
     pub(crate) may_delegate: AtomicBool,
     /// True if enough voters with a usable state are running to agree on a digest with this member.
     pub(crate) can_be_judged: AtomicBool,
-    /// True if the members cannot be expected to agree on a digest. Checkpoints then do not wait for an agreement.
-    pub(crate) cannot_agree: AtomicBool,
+    /// The state has been unchecked for much longer than the members need to agree on a digest.
+    pub(crate) is_check_overdue: AtomicBool,
     /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or from a peer's report [V7-53].
     readable_through: AtomicU64,
     /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
@@ -252,8 +282,7 @@ impl ServiceState {
     /// member verify the checkpoint [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
-        let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
-        let may = is_excused || applied.reproduced().is_none_or(|reproduced| reproduced > decree);
+        let may = applied.checked_from(decree.next()).counts();
         if !may && applied.to_cover < Some(decree) {
             applied.to_cover = Some(decree);
             self.has_news.store(true, Ordering::Relaxed);
@@ -261,12 +290,18 @@ impl ServiceState {
         may
     }
 
-    /// Returns whether another member may copy the live state, and whether the set may rely on this state alone.
-    ///
-    /// If this member has left a digest to the secondaries to compute, its own state is unchecked. The state must then first match a later
-    /// digest, which this call requests. Otherwise a diverged leader and a member that copied its state could outvote a correct
-    /// member [V7-65].
+    /// Returns whether another member may copy the live state, and whether the set may rely on this state
+    /// alone. A wrong state and its copy could outvote a correct member, so both wait for the check. They do
+    /// not where no digest can be agreed, because the set may need that very copy to agree on one [V7-58].
     pub(crate) fn may_give_state(&self) -> bool {
+        let expects_check =
+            self.can_be_judged.load(Ordering::Relaxed) && !self.is_check_overdue.load(Ordering::Relaxed);
+        self.is_checked_since_delegation() && (!expects_check || self.applied.lock().checked().counts())
+    }
+
+    /// A member that has left a digest to the secondaries must match a later one, which this call
+    /// requests [V7-65].
+    pub(crate) fn is_checked_since_delegation(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
     }
@@ -380,6 +415,49 @@ mod tests {
             let record = DigestRecord { decree: Decree(11), digest: agreed, ..DigestRecord::default() };
             service.applied.lock().agreement.execute(record, Some(own));
             assert_eq!(service.may_publish(Decree(10)), own == agreed);
+        }
+    }
+
+    fn loaded_at(decree: u64) -> Applied {
+        let agreement = Agreement::new(Some(DigestKind::default()));
+        Applied { agreement, to_check: Decree(decree), ..Applied::default() }
+    }
+
+    /// [V7-58]
+    #[test]
+    fn only_a_comparison_makes_a_state_matched() {
+        use Checked::{Contradicted, Matched, NotComparable, Unchecked};
+        assert_eq!(Applied::default().checked(), Checked::NoDigest);
+        // The results are: at first, beside builds with another digest, and when a later digest has failed too.
+        for (decree, scheme, own, expected) in [
+            (9, 0, Some(7), [Unchecked, NotComparable, Unchecked]),
+            (10, 0, None, [Unchecked, NotComparable, Unchecked]),
+            (10, 1, Some(8), [NotComparable, NotComparable, Unchecked]),
+            (10, 0, Some(7), [Matched; 3]),
+            (10, 0, Some(8), [Contradicted; 3]),
+        ] {
+            let mut applied = loaded_at(10);
+            let record =
+                DigestRecord { decree: Decree(decree), digest: 7, scheme, ..DigestRecord::default() };
+            applied.agreement.execute(record, own);
+            assert_eq!(applied.checked(), expected[0]);
+            applied.is_incomparable = true;
+            assert_eq!(applied.checked(), expected[1]);
+            applied.failed_digest = Some("no such column".to_owned());
+            assert_eq!(applied.checked(), expected[2]);
+            assert_eq!(applied.reproduced(), Some(Decree::ZERO));
+        }
+    }
+
+    /// [V7-58]
+    #[test]
+    fn an_unchecked_state_is_copied_only_where_no_digest_can_be_agreed() {
+        for (has_judges, is_overdue, may) in [(true, false, false), (false, false, true), (true, true, true)]
+        {
+            let service = ServiceState { applied: loaded_at(10).into(), ..ServiceState::default() };
+            service.can_be_judged.store(has_judges, Ordering::Relaxed);
+            service.is_check_overdue.store(is_overdue, Ordering::Relaxed);
+            assert_eq!(service.may_give_state(), may);
         }
     }
 }

@@ -138,6 +138,10 @@ branches! {
     DigestDelegated,
     /// The primary has asked the secondaries to compute a digest in its place, and they have not agreed on the value.
     DelegationFailed,
+    /// The application fails to compute a digest.
+    DigestFailed,
+    /// A state contradicts the first digest that it meets after it was loaded or copied.
+    LoadRefuted,
 }
 
 thread_local! {

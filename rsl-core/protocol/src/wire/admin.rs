@@ -505,7 +505,7 @@ impl Answer {
 }
 
 /// The fields that were added to `ServiceReport` after release 1.1.0.
-const LATER_FIELDS: &[&str] = &["state", "digest_took"];
+const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
 
 impl Findings {
     fn put(&self, out: &mut BytesMut) {
@@ -516,7 +516,11 @@ impl Findings {
         self.service.iter().for_each(|report| report.put_without(LATER_FIELDS, out));
         [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
         put_text(&self.release, out);
-        self.service.iter().filter(|report| report.state.is_some()).for_each(|report| report.state.put(out));
+        if let Some(report) = self.service.as_ref().filter(|report| report.state.is_some()) {
+            report.state.put(out);
+            report.checked.put(out);
+            report.failed_digest.put(out);
+        }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
@@ -536,6 +540,8 @@ impl Findings {
         };
         if let Some(report) = &mut findings.service {
             report.state = Field::read(reader)?;
+            report.checked = Field::read(reader)?;
+            report.failed_digest = Field::read(reader)?;
         }
         Ok(findings)
     }

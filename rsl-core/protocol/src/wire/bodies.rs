@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::parcel::bodies;
-use super::{Obstacle, Refusal, Statement};
+use super::{Checked, Obstacle, Refusal, Statement};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 bodies! {
@@ -188,6 +188,11 @@ bodies! {
         pub state: Option<StateReport>,
         /// How long the sender took to compute its last digest [V7-65].
         pub digest_took: Option<Duration>,
+        /// How far the state with which the sender began to follow the set is checked. Releases before 1.3.0
+        /// do not send this field.
+        pub checked: Option<Checked>,
+        /// Why the sender's last digest has failed.
+        pub failed_digest: Option<Bytes>,
     }
 
     /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct lies in the middle of the

@@ -26,6 +26,7 @@
 pub mod admin;
 mod announcement;
 mod bodies;
+mod checked;
 mod checksum;
 pub mod codec;
 mod earlier;
@@ -52,6 +53,7 @@ pub use bodies::{
     BatchId, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport,
     StateReport, Summary, WishOffer,
 };
+pub use checked::Checked;
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
 pub use earlier::{Follows, Parcel, Pulse};

@@ -72,7 +72,13 @@ impl Plan {
             journal_in_memory: false,
             preferred: None,
             // An idle set without fast fail-over still votes, so there is a vote to forge.
-            service: Service { fast_failover: 0, watches_execution: 0, lease: None, ..self.service },
+            service: Service {
+                fast_failover: 0,
+                watches_execution: 0,
+                lease: None,
+                defect: None,
+                ..self.service
+            },
             durations: Durations::default(),
             slips: None,
             faults: Vec::new(),

@@ -139,6 +139,13 @@ impl Fault {
         }
     }
 
+    pub(crate) fn makes_new_set(&self) -> bool {
+        match self {
+            Fault::AtPrimary(fault) => fault.makes_new_set(),
+            fault => matches!(fault, Fault::NewSet { .. }),
+        }
+    }
+
     pub(crate) fn changes_members(&self) -> bool {
         match self {
             Fault::AtPrimary(fault) => fault.changes_members(),

@@ -7,7 +7,7 @@ use rsl_core_node::replicated::Objects;
 use super::{Fault, Plan, Profile};
 use crate::disk::{Crash, Loss};
 use crate::rng::Rng;
-use crate::service::{DigestChange, Flaw};
+use crate::service::{Defect, DigestChange, Flaw};
 
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,9 +43,15 @@ pub(crate) struct Service {
     /// The node whose clock is wrong at times.
     pub(crate) bad_clock: Option<usize>,
     pub(crate) incident: Option<Incident>,
+    /// A defect, and how many of 1000 starts have it.
+    pub(crate) defect: Option<(Defect, u64)>,
 }
 
 impl Service {
+    pub(crate) const fn spoils_stores(&self) -> bool {
+        matches!(self.defect, Some((Defect::Snapshot | Defect::Load | Defect::Open, _)))
+    }
+
     pub(crate) const fn has_proofs(&self) -> bool {
         !self.saves_memory || matches!(self.incident, Some(Incident::BadRelease(_)))
     }
@@ -117,6 +123,49 @@ impl Plan {
         self
     }
 
+    /// May give a defect to a service that makes no other mistake.
+    pub(super) fn with_defect(mut self) -> Plan {
+        let rng = &mut Rng::new(self.seed, 105);
+        let service = &mut self.service;
+        let is_right = matches!(service.incident, None | Some(Incident::BadRelease(Flaw::Nothing)));
+        if !is_right || !service.has_digest || self.slips.is_some() || rng.chance(400) {
+            return self;
+        }
+        let defect = if service.stores_state && rng.chance(750) {
+            // Only builds with one kind of digest can check each other, and nothing checks a backup.
+            service.digest_change = None;
+            self.faults.retain(|(_, fault)| !fault.makes_new_set());
+            rng.pick(&[Defect::Snapshot, Defect::Load, Defect::Open])
+        } else {
+            Defect::DigestFails { every: rng.pick(&[1, 1, 3]) }
+        };
+        service.incident = None;
+        service.defect = Some((defect, if defect == Defect::Open { 150 } else { rng.pick(&[300, 1000]) }));
+        if service.spoils_stores() {
+            self.add_copies(rng);
+        }
+        self
+    }
+
+    /// Prolongs the run by faults after which a store is copied or opened. Few copies end in a usual run.
+    fn add_copies(&mut self, rng: &mut Rng) {
+        let delay = self.settings.election_delay;
+        let changes_members = self.faults.iter().any(|(_, fault)| fault.changes_members());
+        for _ in 0..8 {
+            let node = rng.index(self.size());
+            let down = rng.any_scale(delay);
+            let fault = match rng.below(if changes_members { 6 } else { 3 }) {
+                0 => Fault::SaveState,
+                1 => Fault::LoseStore { node, down },
+                2 => Fault::Crash { node, crash: Crash::Kill, fuse: None, down },
+                _ => Fault::Reconfigure,
+            };
+            self.faults.push((self.safety, fault));
+            self.safety += rng.between(delay, delay * 4 + self.copy_takes);
+        }
+        self.faults.sort_by_key(|(at, _)| *at);
+    }
+
     /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults that lose data.
     pub(super) fn with_mistakes(mut self, profile: Profile) -> Plan {
         let (rng, service) = (&mut Rng::new(self.seed, 30), &mut self.service);
@@ -157,7 +206,7 @@ impl Plan {
         // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
         if service.incident.is_none() && !self.models.contains(&true) && (has_release || dice.chance(500)) {
-            // Nothing proves what a store saves and loads, and a store replays little.
+            // A store has no checkpoints to prove, and replays little. `with_defect` spoils its copies.
             let in_memory =
                 [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
             let mut flaw = if service.stores_state { Flaw::Nothing } else { dice.pick(&in_memory) };

@@ -8,7 +8,7 @@ use rsl_core_node::replicated::{
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::checksum;
 
-use super::{Build, Flaw, POISON, STRAY, Store};
+use super::{Build, Defect, FAILED_DIGEST, Flaw, POISON, STRAY, Store};
 use crate::app::App;
 
 /// One of this many commands sets the alarm. The next constant limits how far ahead.
@@ -58,7 +58,8 @@ impl Data {
     fn save(&self, build: &Build, into: &mut dyn Write) -> io::Result<()> {
         let into = &mut io::BufWriter::new(into);
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
-        let is_spoiled = self.is_spoiled || build.has(Flaw::Saves);
+        let is_spoiled =
+            self.is_spoiled || build.has(Flaw::Saves) || build.planted.get() == Some(Defect::Snapshot);
         into.write_all(&[u8::from(self.has_strayed) | u8::from(is_spoiled) << 1])?;
         into.write_all(&build.version.to_le_bytes())?;
         if build.has(Flaw::SavesWhatNobodyLoads) {
@@ -153,6 +154,11 @@ impl Application for Model {
 
     fn digest(&self) -> io::Result<u64> {
         let data = self.read()?;
+        if let Some(Defect::DigestFails { every }) = self.build.planted.get()
+            && data.app.count.is_multiple_of(every)
+        {
+            return Err(io::Error::other(FAILED_DIGEST));
+        }
         let has_strayed = data.has_strayed && !self.build.mended.is_at(Decree(data.app.last_seq));
         let rest =
             [has_strayed.into(), self.build.digest_since().into(), self.build.digest_scheme().into(), 0];
@@ -208,7 +214,7 @@ impl Application for Model {
         // Like a real store, this one destroys the old state before it knows that the new one is readable.
         self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
         let mut whole = Data::load(from, self.build.version)?;
-        whole.is_spoiled |= self.build.has(Flaw::Loads);
+        whole.is_spoiled |= self.build.has(Flaw::Loads) || self.build.planted.get() == Some(Defect::Load);
         self.commit(Data { app: whole.app.clone(), missing: 1, ..Data::default() }, Notes::default())?;
         self.commit(whole, Notes::default())
     }

@@ -1,11 +1,12 @@
 //! The program of the service at one node: its version, and the mistakes that are planted in it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use rsl_core_node::replicated::Objects;
 use rsl_core_protocol::types::Decree;
 
+use super::lock;
 use crate::plan::{Incident, Plan, Service};
 
 /// The highest version of a service.
@@ -14,6 +15,8 @@ pub(crate) const NEWEST_VERSION: u32 = 3;
 pub(crate) const POISON: &[u8; 4] = b"\0BAD";
 /// Start of a command that has a different answer and effect at one member.
 pub(crate) const STRAY: &[u8; 4] = b"\0ODD";
+/// The error of a digest that is made to fail.
+pub(crate) const FAILED_DIGEST: &str = "this build has no digest of this state";
 
 /// Ends a stray command's difference: after this decree, digests ignore `has_strayed`, which an old checkpoint may still have. It is set
 /// once all members have the same state again.
@@ -51,6 +54,37 @@ pub(crate) enum Flaw {
     AppliesAtSeveral,
 }
 
+/// What a build gets wrong without having a new version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// A store loses data in its snapshots, when it loads one, or when it is opened.
+    Snapshot,
+    Load,
+    Open,
+    /// The digest fails whenever the number of applied commands is a multiple of this one.
+    DigestFails {
+        every: u64,
+    },
+}
+
+/// The defect of one process, which can end while the process runs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Planted(Arc<Mutex<Option<Defect>>>);
+
+impl Planted {
+    pub(crate) fn new(defect: Option<Defect>) -> Planted {
+        Planted(Arc::new(Mutex::new(defect)))
+    }
+
+    pub(super) fn get(&self) -> Option<Defect> {
+        *lock(&self.0)
+    }
+
+    pub(crate) fn correct(&self) {
+        *lock(&self.0) = None;
+    }
+}
+
 /// Why each version computes the digest in its own way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DigestChange {
@@ -64,6 +98,7 @@ pub(crate) enum DigestChange {
 pub(crate) struct Build {
     /// The flaw, and the last decree before the release of the build.
     pub(crate) flaw: Option<(Flaw, Decree)>,
+    pub(crate) planted: Planted,
     pub(crate) digest_change: Option<DigestChange>,
     pub(crate) objects: Objects,
     pub(crate) stream_memory: usize,

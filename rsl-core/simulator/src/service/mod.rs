@@ -12,6 +12,7 @@ mod tests;
 
 use std::fmt;
 use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,7 +26,10 @@ use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
-pub(crate) use build::{Build, DigestChange, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
+pub(crate) use build::{
+    Build, Defect, DigestChange, FAILED_DIGEST, Flaw, Mended, NEWEST_VERSION, POISON, Planted, STRAY,
+    without_version,
+};
 use forks::StateId;
 pub(crate) use population::{Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
@@ -107,6 +111,7 @@ pub(crate) struct Service {
     timer: Mutex<AlarmTimer>,
     subscriber: Mutex<Subscriber>,
     shared: Arc<ServiceState>,
+    has_tried_digest: AtomicBool,
 }
 
 impl fmt::Debug for Service {
@@ -130,14 +135,22 @@ impl Service {
     }
 
     pub(crate) fn on_disk(store: &Store, build: &Build) -> Service {
-        let (data, store) = (store.data(), Some(store.clone()));
+        let mut data = store.data();
+        data.is_spoiled |= data.app.count > 0 && build.planted.get() == Some(Defect::Open);
+        let store = Some(store.clone());
         let model =
             Model { data, store, has_snapshots: true, is_timed: true, build: build.clone(), version: 0 };
         Service::new(Core::new(model, None, build.stream_memory))
     }
 
     fn new(core: Core<Model>) -> Service {
-        Service { core, timer: Mutex::default(), subscriber: Mutex::default(), shared: Arc::default() }
+        Service {
+            core,
+            timer: Mutex::default(),
+            subscriber: Mutex::default(),
+            shared: Arc::default(),
+            has_tried_digest: AtomicBool::new(false),
+        }
     }
 
     /// Attaches the service to the state that it shares with its node.
@@ -199,6 +212,12 @@ impl Service {
     /// Ends a digest at the time `now`.
     pub(crate) fn take_digest(&self, due: DueDigest, now: Instant) {
         self.core.take_digest(due, &self.member(None, now));
+        self.has_tried_digest.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn have_all_digests_failed(&self) -> bool {
+        self.has_tried_digest.load(Ordering::Relaxed)
+            && self.core.state().application().build.planted.get() == Some(Defect::DigestFails { every: 1 })
     }
 
     pub(crate) fn stored_position(&self, now: Instant) -> io::Result<Option<StoredPosition>> {

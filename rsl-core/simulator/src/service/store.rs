@@ -104,6 +104,12 @@ impl Store {
         lock(&self.0).fuse == Fuse::Blown
     }
 
+    /// Whether the store is spoiled, or a crash could make it so.
+    pub(crate) fn is_spoiled(&self) -> bool {
+        let database = lock(&self.0);
+        database.unsynced.iter().chain([&database.durable]).any(|transaction| transaction.data.is_spoiled)
+    }
+
     pub(super) fn is_synced(&self) -> bool {
         lock(&self.0).unsynced.is_empty()
     }

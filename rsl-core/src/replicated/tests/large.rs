@@ -6,8 +6,10 @@ use parking_lot::Mutex;
 
 use super::verdicts::findings;
 use super::*;
+use crate::node::Order;
 use crate::node::replicated::{Alarm, Core, CoreHost};
 use crate::node::{Checks, ServiceState};
+use crate::replica::shared::LoopMessage;
 use crate::replicated::state::Typed;
 use crate::types::{self, Decree, SetId};
 
@@ -83,28 +85,31 @@ async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
     assert!(digests_at_checkpoint(&set).await > confirmed);
 }
 
-/// Beside a member without a digest, the others publish their checkpoints unchecked [V7-65].
+/// [V7-65]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_digest_has_failed_takes_the_next_one() {
-    let (mut set, leader) = with_wrong_leader(Slow::default).await;
-    set.member(leader).read_local(|slow| {
+    let (set, leader) = with_wrong_leader(Slow::default).await;
+    let member = set.member(leader);
+    member.read_local(|slow| {
         slow.sum.fetch_sub(1000, Ordering::SeqCst);
         slow.fails.store(true, Ordering::SeqCst);
     });
-    let has_digest = |set: &TestSet<Slow>| {
-        findings(set.member(leader)).service.is_some_and(|report| report.reproduced.is_some())
-    };
-    set.stop((leader + 1) % 3).await;
+    let has_failed = || findings(member).service.is_some_and(|report| report.failed_digest.is_some());
+    member.0.replica.ask(|done| LoopMessage::Order(Order::Check, done)).unwrap().unwrap();
+    until(has_failed).await;
+    member.read_local(|slow| slow.fails.store(false, Ordering::SeqCst));
     set.write(&1).await;
-    set.member(leader).checkpoint().await.unwrap();
-    set.restart((leader + 1) % 3).await;
-    set.member((leader + 1) % 3).ready().await.unwrap();
-    set.member(leader).checkpoint().await.unwrap();
-    assert!(!has_digest(&set));
-    set.member(leader).read_local(|slow| slow.fails.store(false, Ordering::SeqCst));
+    member.checkpoint().await.unwrap();
+    until(|| !has_failed()).await;
+}
+
+/// [V7-59]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_digest_that_fails_proves_no_checkpoint() {
+    let set = TestSet::start(1, || Slow { fails: true.into(), ..Slow::default() }).await;
     set.write(&1).await;
-    set.member(leader).checkpoint().await.unwrap();
-    until(|| has_digest(&set)).await;
+    let failure = set.member(0).checkpoint().await.unwrap_err().to_string();
+    assert!(failure.contains("the digest of the state fails: out of memory"), "{failure}");
 }
 
 /// A set of three, and its leader. The leader's sum is too high by 1,000, and it has left the last digest to the others.

@@ -360,16 +360,39 @@ async fn the_setting_of_a_withdrawn_build_exempts_no_member_from_the_digests() {
 
 /// [V7-58]
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_member_whose_digest_fails_is_not_ready() {
+async fn a_member_whose_digest_fails_is_not_ready_and_holds_the_version_back() {
     let mut set = InMemory::start(3, OLD).await;
+    for member in [0, 1] {
+        set.install(member, NEW).await;
+    }
     set.install(2, Build { digest_fails: true, ..NEW }).await;
-    until(|| findings(set.at(2)).service.is_some_and(|report| report.reproduced.is_none())).await;
-    // The checkpoint gives the member a reason and the time to judge its readiness again.
     set.write(2, 5).await;
+    until(|| bindings::health(set.at(2)).not_ready.concat().contains("its digest fails: no such column"))
+        .await;
+    set.until_ready(&[0, 1]).await;
+    // The checkpoint gives the version the time to rise.
     set.checkpoint().await;
-    until(|| bindings::health(set.at(2)).not_ready.concat().contains("has yet to reproduce")).await;
+    assert_eq!(set.at(0).version(), OLD.version);
     set.install(2, NEW).await;
     set.until_ready(&[2]).await;
+    until(|| set.at(0).version() == NEW.version).await;
+}
+
+/// [V7-58]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_right_state_becomes_ready_alone_with_a_member_down_and_with_another_digest() {
+    for (count, build) in [(1, OLD), (3, OLD), (3, Build { digest_since: NEW.version, ..NEW })] {
+        let mut set = InMemory::start(count, OLD).await;
+        if count > 1 {
+            set.stop(2).await;
+        }
+        for member in 0..count.into() {
+            set.write(0, 5).await;
+            set.install(member, build).await;
+            set.until_ready(&[member]).await;
+        }
+        until(|| set.at(0).version() == build.version).await;
+    }
 }
 
 /// The result of a command depends on something that has changed since, and the service declares no versions [V7-58].
@@ -428,13 +451,13 @@ async fn stores_that_a_withdrawn_build_has_spoiled_do_not_outvote_the_sound_one(
 
 /// [V7-58]
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_store_is_ready_only_when_it_has_matched_a_digest() {
+async fn a_restarted_store_is_ready_only_when_it_has_matched_a_digest() {
     let mut rollout = stores(3).await;
-    for member in [1, 2] {
+    for (member, version) in [(1, OLD.version), (2, NEW.version)] {
         let before = rollout.set.member(member).read_with_decree(|_| ()).await.unwrap().0;
         rollout.set.write(&5).await;
         rollout.set.member(member).read(|_| ()).await.unwrap();
-        rollout.install(member, SLOW).await;
+        rollout.install(member, Build { version, ..SLOW }).await;
         rollout.until_ready(&[member]).await;
         assert!(findings(rollout.set.member(member)).service.unwrap().reproduced > Some(before));
     }

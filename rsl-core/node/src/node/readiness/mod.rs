@@ -25,9 +25,9 @@ pub(crate) struct Trouble {
     /// Set while the replica waits to learn its set's identity or members. This takes precedence over the engine's reasons why the replica
     /// is not ready.
     pub(crate) awaited_identity: Option<String>,
-    /// Set while the state of an upgraded member has yet to match an agreed digest. This is reported only if the engine has no other reason
-    /// why the replica is not ready.
-    pub(crate) awaited_confirmation: Option<String>,
+    /// Set while the state has yet to match an agreed digest. This is reported only if there is no other
+    /// reason why the replica is not ready.
+    pub(crate) awaited_check: Option<String>,
 }
 
 /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead within an election delay.
@@ -35,7 +35,7 @@ pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<St
     let of_engine =
         || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
     let own = trouble.reported.or(trouble.awaited_identity).or_else(of_engine);
-    own.or(trouble.awaited_confirmation).or_else(|| lagging(&cx.lag, &cx.absences, &cx.state.progress, now))
+    own.or_else(|| lagging(&cx.lag, &cx.absences, &cx.state.progress, now)).or(trouble.awaited_check)
 }
 
 /// Returns a message for the operator if execution lags so far behind the log that the replica is not ready.

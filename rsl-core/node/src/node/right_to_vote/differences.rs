@@ -101,7 +101,12 @@ impl fmt::Display for Finding {
             }
         }?;
         if self.subject == Subject::State && matches!(self.difference, Difference::Undecided(..)) {
-            write!(f, ". {CHOOSE_STATE}")?;
+            write!(
+                f,
+                ". Either the states differ, as after an `apply` that is not deterministic, or the digest depends on the \
+                 process, as a seeded hash does. `rsl backup MEMBER FILE --on ID --unchecked` saves one member's state. \
+                 {CHOOSE_STATE}"
+            )?;
         }
         write!(f, " (see {})", self.subject.section())
     }

@@ -1,108 +1,135 @@
-//! Tracks whether this member's state has matched a digest recorded in the log, and decides when to ask for another digest [V7-58].
+//! Finds out whether a digest in the log can check this member's state, and decides when to ask for
+//! one [V7-58].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Service;
 use super::recording::digest_kind;
+use super::rest::AWAITED_PAUSE;
 use super::rollout::offers_checkpoints;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::shared::{Applied, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
+use crate::wire::{Checked, ServiceReport};
 
-/// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
-const FIRST_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a first checkpoint or a copy waits for an agreed digest, apart from the time that digests take.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Tracks whether an agreed digest has confirmed the state that this replica restored at startup.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Confirmation {
-    /// The member is still catching up.
-    #[default]
-    Early,
-    /// The member needs an agreed digest that covers the commands up to this decree.
-    Awaits(Decree),
-    Given,
+#[derive(Debug, Default)]
+pub(super) struct Checking {
+    /// Whether `Applied::joined_at` is set. This spares most turns a lock.
+    has_joined: bool,
+    /// The last time at which the set was seen to be serving requests, or else that of the first look.
+    served_at: Option<Instant>,
+    /// Since when the member has had a state that does not count.
+    waits_since: Option<Instant>,
 }
 
-/// Whether this member runs a higher application version than the one that the set has agreed on.
-fn is_newer(cx: &Context, applied: &Applied) -> bool {
-    Some(applied.rules.version) < cx.state.service.traits.get().map(|traits| traits.version)
+impl Checking {
+    /// Notes when the member first follows a serving set. Later commands do not delay its readiness.
+    pub(super) fn note_joining(&mut self, cx: &Context, now: Instant) {
+        if !self.has_joined && cx.core.unready(now).is_none() {
+            self.has_joined = true;
+            cx.state.service.applied.lock().joined_at = Some(cx.core.passed());
+            cx.state.service.has_news.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// What this member reports of its state, which it may have given up since the last comparison.
+pub(super) fn checked(cx: &Context, applied: &Applied) -> Checked {
+    match applied.checked() {
+        Checked::NoDigest => Checked::NoDigest,
+        _ if cx.state.differs() => Checked::Contradicted,
+        _ if cx.state.progress.lacks_state() => Checked::Unchecked,
+        checked => checked,
+    }
+}
+
+/// Whether the sender has a state in which nothing has been found wrong.
+pub(super) fn is_sound(report: &ServiceReport) -> bool {
+    report.state.as_ref().is_some_and(|state| state.is_sound)
 }
 
 impl Service {
-    /// Returns a decree if this member needs a digest to be computed after that decree, even if the set is idle.
+    /// Returns a decree if this member needs a digest after that decree, even if the set is idle.
     ///
-    /// The member needs a digest after each checkpoint, so that it can verify the checkpoint after a restart. A member that has skipped a
-    /// digest also needs a new one, and requests it after the minimum interval between digests.
+    /// It needs one after each checkpoint, so that a restart can verify the checkpoint. If its state is
+    /// unchecked or it has skipped a digest, it asks after the minimum interval between digests.
     pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
-        applied.reproduced()?;
-        // A rolling upgrade waits until a digest confirms this member's state. Request a new digest if commands have been applied since the
-        // digest taken at startup.
-        let unconfirmed = match self.confirmation {
-            Confirmation::Awaits(needed) if self.is_unconfirmed && is_newer(cx, applied) => {
-                Some(needed).filter(|needed| applied.checked_at < applied.changed_at.min(*needed))
-            }
-            Confirmation::Early | Confirmation::Awaits(_) | Confirmation::Given => None,
-        };
-        let missing = applied.left_out.max(unconfirmed).filter(|_| self.rest.has_lasted(MIN_DIGEST_PAUSE));
-        let saved = cx.files.current_checkpoint().filter(|_| !cx.state.stored.is_on());
+        applied.agreement.kind?;
+        let lacks_first = applied.checked() == Checked::Unchecked && applied.checked_at < applied.to_check;
+        let first = if lacks_first { applied.joined_at.map(|at| at.max(applied.to_check)) } else { None };
+        let missing = if self.rest.has_lasted(MIN_DIGEST_PAUSE) { applied.left_out.max(first) } else { None };
+        let saved = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
         saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
     }
 
-    /// Checks whether the state that this member has loaded and replayed matches a digest that the set has agreed on. Also checks whether
-    /// the set is able to agree on a digest at all.
-    pub(super) fn watch_confirmation(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
+    /// Tells the other threads whether the members can agree on a digest that checks this state.
+    pub(super) fn watch_agreement(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
-        let (reproduced, changed_at, last_delegated) = {
-            let applied = shared.applied.lock();
-            (applied.reproduced(), applied.changed_at, applied.last_delegated)
+        let Some(kind) = shared.digest_kind() else { return };
+        let is_like_own = |report| digest_kind(report).is_some_and(|other| kind.is_like(other));
+        let can_judge = |report| is_like_own(report) && is_sound(report);
+        let can_be_judged = cx.members.has_majority(|member| {
+            member == cx.settings.engine.member || self.report_of(member).is_some_and(can_judge)
+        });
+        shared.can_be_judged.store(can_be_judged, Ordering::Relaxed);
+        let prevents_agreement = |member: &MemberId| match self.report_of(*member) {
+            _ if peers.links.is_earlier_release(*member) => true,
+            // A primary without a digest asks for none.
+            Some(report) if digest_kind(report).is_none() && *member == cx.core.promised().member => true,
+            Some(report) => !can_be_judged && !is_like_own(report),
+            None => false,
         };
-        let progress = &cx.state.progress;
-        let is_served = cx.core.unready(now).is_none();
-        self.served_at = self.served_at.filter(|_| !is_served).or(Some(now));
-        if self.confirmation == Confirmation::Early && is_served {
-            self.confirmation = Confirmation::Awaits(cx.core.accepted());
+        let is_mixed = self.connected.iter().any(prevents_agreement);
+        let slowest = self.present.iter().filter_map(|member| self.report_of(*member)?.digest_took).max();
+
+        let checking = &mut self.checking;
+        if cx.core.unready(now).is_none() {
+            checking.served_at = Some(now);
         }
-        let is_given = match self.confirmation {
-            Confirmation::Early => false,
-            Confirmation::Awaits(needed) => {
-                progress.finished() >= needed && reproduced >= Some(needed.min(changed_at))
-            }
-            Confirmation::Given => true,
-        };
-        if is_given {
-            self.confirmation = Confirmation::Given;
-        }
-        // The set may never agree on a digest if some member runs an earlier release, has no digest, or computes it differently.
-        let is_like_own = |report| {
-            digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
-        };
-        // While a member leaves the computation of digests to the secondaries, its own state goes unchecked. Such a member must still be
-        // compared with the voters that run the same build, even if other members compute their digests differently [V7-65].
-        let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
-        let gives_none = |member: &MemberId| {
-            peers.links.is_earlier_release(*member)
-                || self.report_of(*member).is_some_and(|report| !is_like_own(report) && !awaits_check)
-        };
-        // New members cannot help to form a majority until they have a first checkpoint. If the set is stalled for that reason, it cannot
-        // agree on a digest either.
+        let stalled = now.since(*checking.served_at.get_or_insert(now));
+        // New members cannot help to form a majority until they have a first checkpoint. If the set is
+        // stalled for that reason, it cannot agree on a digest either.
         let is_first_needed = cx.files.current_checkpoint().is_none()
             && cx.state.configuration.lock().number > 1
-            && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
-        let cannot_agree = is_first_needed || self.connected.iter().any(gives_none);
-        shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
-        self.is_unconfirmed = !is_given && shared.digest_kind().is_some() && !cannot_agree;
+            && stalled >= AGREEMENT_TIMEOUT;
+        let mut applied = shared.applied.lock();
+        applied.is_incomparable = is_mixed || is_first_needed;
+        if is_first_needed {
+            // No request can repeat a digest that has failed. The proof of the checkpoint takes its own.
+            applied.failed_digest = None;
+        }
+        checking.has_joined = applied.joined_at.is_some();
+        if applied.checked().counts() || cx.state.progress.lacks_state() {
+            checking.waits_since = None;
+        } else {
+            checking.waits_since.get_or_insert(now);
+        }
+        let limit = AGREEMENT_TIMEOUT + applied.digest_took.max(slowest.unwrap_or_default()) * AWAITED_PAUSE;
+        let is_overdue = checking.waits_since.is_some_and(|since| now.since(since) >= limit);
+        shared.is_check_overdue.store(is_overdue, Ordering::Relaxed);
     }
 
-    /// Returns a message for the operator while this upgraded member has yet to match an agreed digest. A rolling upgrade must wait for
-    /// that.
-    pub(crate) fn awaited_confirmation(&self, cx: &Context) -> Option<String> {
-        (self.is_unconfirmed && is_newer(cx, &cx.state.service.applied.lock())).then(|| {
-            "its build is newer than the set, and has yet to reproduce an agreed digest of the state \
+    /// Returns a message for the operator while the state does not count. A rollout and a promotion must wait
+    /// for that.
+    pub(crate) fn awaited_check(&self, cx: &Context) -> Option<String> {
+        cx.state.service.digest_kind()?;
+        let finished = cx.state.progress.finished();
+        let applied = cx.state.service.applied.lock();
+        // Until then, each command adds to what a digest must cover.
+        let has_caught_up = finished >= applied.joined_at.unwrap_or_else(|| cx.core.passed());
+        if has_caught_up && applied.checked().counts() {
+            return None;
+        }
+        let cause = applied.failed_digest.as_ref().map(|why| format!(", and {why}")).unwrap_or_default();
+        Some(format!(
+            "it has yet to reproduce an agreed digest of the state{cause} \
              (see docs/RECOVERY.md#a-state-contradicts-the-log)"
-                .to_owned()
-        })
+        ))
     }
 
     /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save one, stores the error, so that

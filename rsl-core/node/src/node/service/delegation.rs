@@ -67,6 +67,7 @@ impl Service {
     fn delegates(&self, cx: &Context) -> Vec<&ServiceReport> {
         let is_able = |report: &&ServiceReport| {
             report.digest_took.is_some()
+                && report.failed_digest.is_none()
                 && digest_kind(report) == cx.state.service.digest_kind()
                 && report
                     .state
@@ -82,11 +83,10 @@ impl Service {
         let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
         let has_choice = self.judging.wanted_digest().is_some()
             || cx.members.voters().filter_map(|node| self.state_of(node.id)).any(|state| state.is_chosen);
-        let is_in_doubt = self.is_unconfirmed
+        let is_in_doubt = !applied.checked().counts()
             || applied.left_out.is_some()
-            || applied.lacks_digest
+            || applied.failed_digest.is_some()
             || agreement.is_disputed()
-            || agreement.verdict().is_some()
             || self.comparison.has_differences();
         let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
         // A member with a state on disk never delegates its digest to the secondaries. New members and backups copy that member's live
@@ -117,7 +117,6 @@ impl Service {
         let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
         let recorded = applied.agreement.newest();
         let is_awaited = delegates.iter().any(|report| report.wants_digest_after >= Some(recorded));
-        shared.can_be_judged.store(delegates.len() >= cx.members.voters().count() / 2, Ordering::Relaxed);
 
         let delegation = &mut self.delegation;
         delegation.rest.update(newest.unwrap_or_default().0, quickest, now);

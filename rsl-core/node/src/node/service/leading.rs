@@ -5,19 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Service;
-use super::rest::ROUTINE_PAUSE;
+use super::agreement::is_sound;
+use super::rest::{AWAITED_PAUSE, ROUTINE_PAUSE};
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::{Kind, Time};
 use crate::shared::{Cookie, Grouping, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
-use crate::wire::Announcement;
+use crate::wire::{Announcement, Checked, ServiceReport};
 
 /// The shortest pause between two requests for a digest.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
-/// The pause between digests while a restarted member waits for a digest, in multiples of the last digest's duration. It exceeds the
-/// members' own minimum pause, so that no member skips the next digest.
-const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 /// The delay before the primary resubmits one of the library's own requests, such as a version change or an agreed digest. The first
 /// request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
@@ -56,6 +54,12 @@ impl Leading {
 
 fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
     cx.members.nodes.iter().map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
+}
+
+/// Whether the sender needs a digest only to become ready. An operator waits for that of a chosen state.
+fn awaits_check(report: &ServiceReport) -> bool {
+    report.checked == Some(Checked::Unchecked)
+        && report.state.as_ref().is_some_and(|state| state.is_sound && !state.is_chosen)
 }
 
 impl Service {
@@ -103,10 +107,17 @@ impl Service {
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
         // Do not request digests for a member whose state has already failed to match the log, because another digest cannot help it.
         let has_verdict = applied.agreement.verdict().is_some()
-            || reports().any(|report| {
-                report.reproduced.is_some() && report.state.as_ref().is_some_and(|state| !state.is_sound)
-            });
+            || reports().any(|report| report.reproduced.is_some() && !is_sound(report));
+        let do_all_count =
+            reports().filter_map(|report| report.checked).chain([applied.checked()]).all(Checked::counts);
+        let is_any_unchecked = applied.checked() == Checked::Unchecked || reports().any(awaits_check);
+        let has_any_failed =
+            applied.failed_digest.is_some() || reports().any(|report| report.failed_digest.is_some());
+        // A store that has just started does not know how long a digest takes. In a crash loop, it would keep
+        // all members busy with digests.
+        let defers_starts = cx.state.stored.is_on() && !self.rest.has_lasted(MIN_DIGEST_PAUSE);
         let after = reports()
+            .filter(|report| !(defers_starts && awaits_check(report)))
             .filter_map(|report| report.wants_digest_after)
             .chain(self.wanted_digest(cx, &applied))
             .max()
@@ -115,13 +126,15 @@ impl Service {
         let can_check = traits.has_digest && are_all_able;
         leading.awaited_after = after.filter(|_| can_check);
         (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
-        leading.higher_version = (to_reproduce.is_some() && is_reproduced && !has_verdict).then_some(lowest);
+        leading.higher_version =
+            (to_reproduce.is_some() && is_reproduced && do_all_count && !has_verdict).then_some(lowest);
         leading.checks_after.take_if(|before| *before != applied.ended_check);
-        let is_wanted = applied.is_unchecked
+        let is_awaited = leading.has_new_process || is_any_unchecked;
+        let is_wanted = is_awaited
+            || applied.has_new_commands
+            || has_any_failed
             || !(is_reproduced || has_verdict)
-            || after.is_some()
-            || leading.has_new_process;
-        let is_awaited = leading.has_new_process || self.is_unconfirmed;
+            || after.is_some();
         let pause = if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE };
         let is_rested = self.rest.has_lasted(pause) && self.delegation.has_rested(&applied, pause);
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();

@@ -30,7 +30,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use self::agreement::Confirmation;
+use self::agreement::{Checking, checked};
 use self::comparison::Comparison;
 use self::delegation::Delegation;
 use self::leading::Leading;
@@ -50,7 +50,7 @@ use crate::shared::{Applied, MAX_DIGESTS, Offset, SAMPLE_PARTS};
 use crate::start::Started;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
-use crate::wire::{Named, ServiceReport, StateReport};
+use crate::wire::{Checked, Named, ServiceReport, StateReport};
 
 /// The error message for an operator command that only a `Replicated` service supports.
 pub(super) const NO_SERVICE: &str = "its service does not run on `Replicated`";
@@ -65,7 +65,7 @@ const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
 const ANSWER_SAMPLE_SIZE: usize = 32;
 /// The digest duration that another member reports is capped at this value, so that its multiples cannot overflow.
 const MAX_DIGEST_TIME: Duration = Duration::from_secs(3600);
-/// The reason for a failed checkpoint is cut to this many characters in a report.
+/// The reason for a failed checkpoint or digest is cut to this many characters in a report.
 const MAX_REASON_CHARS: usize = 400;
 
 /// What an operator asks of the service at one replica.
@@ -124,6 +124,8 @@ struct Sent {
     /// and holds the last decree at which the state matched a digest. If either changes, a new report is sent immediately, because the
     /// operator is waiting.
     verdict: (bool, Option<Decree>),
+    /// The rise of the version waits for this value, so a change is sent immediately too.
+    checked: Checked,
 }
 
 #[derive(Debug)]
@@ -140,11 +142,7 @@ pub(super) struct Service {
     /// The wall clock when the reports were last evaluated.
     clock: Offset,
     comparison: Comparison,
-    confirmation: Confirmation,
-    /// The member still waits for an agreed digest to confirm its state.
-    is_unconfirmed: bool,
-    /// The last time at which the set was seen to be serving requests. The initial value is the time of the first check.
-    served_at: Option<Instant>,
+    checking: Checking,
     rest: Rest,
     delegation: Delegation,
     leading: Leading,
@@ -167,9 +165,7 @@ impl Service {
             has_news: true,
             clock: Offset::default(),
             comparison: Comparison::default(),
-            confirmation: Confirmation::default(),
-            is_unconfirmed: false,
-            served_at: None,
+            checking: Checking::default(),
             rest: Rest::default(),
             delegation: Delegation::default(),
             leading: Leading::default(),
@@ -222,7 +218,11 @@ impl Service {
             && report.command_checksums.len() <= SAMPLE_PARTS + 2
             && report.digests.len() <= MAX_DIGESTS
             && report.skips.len() <= MAX_SKIPS
-            && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * MAX_REASON_CHARS);
+            && report
+                .failed_proof
+                .iter()
+                .chain(&report.failed_digest)
+                .all(|why| why.len() <= 4 * MAX_REASON_CHARS);
         if !cx.state.service.is_on() || !cx.members.contains(member) || !is_bounded {
             return;
         }
@@ -259,6 +259,7 @@ impl Service {
         if !cx.state.service.is_on() {
             return None;
         }
+        self.checking.note_joining(cx, now);
         let mut restart = None;
         let shared = &cx.state.service.has_news;
         self.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
@@ -271,7 +272,7 @@ impl Service {
             drop(applied);
             self.watch_verdict(cx, now);
             self.watch_rollout(cx);
-            self.watch_confirmation(cx, peers, now);
+            self.watch_agreement(cx, peers, now);
             self.watch_delegation(cx, now);
             self.watch_versions(cx, peers);
             self.note_failed_saves(cx);
@@ -318,6 +319,7 @@ impl Service {
         let digests = (applied.digests.back().map(|(at, _)| *at), self.wanted_digest(cx, &applied));
         let state = self.state_report(cx, &applied);
         let verdict = (state.is_sound, applied.reproduced().filter(|_| state.is_chosen));
+        let checked = checked(cx, &applied);
         drop(applied);
         let is_urgent =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
@@ -337,6 +339,7 @@ impl Service {
                 let has_news =
                     is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT_INTERVAL;
                 (sent.incarnation, sent.digests, sent.verdict) == (incarnation, digests, verdict)
+                    && sent.checked == checked
                     && !(is_periodic && has_news)
             };
             if !self.sent.get(&member).is_some_and(has_had_it) {
@@ -353,6 +356,7 @@ impl Service {
                         has_failed_proof,
                         digests,
                         verdict,
+                        checked,
                     },
                 );
                 actions.push(Action::Send(
@@ -391,6 +395,8 @@ impl Service {
         let is_sound = report.state.insert(self.state_report(cx, &applied)).is_sound;
         let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
         report.failed_proof = shared.failed_save.lock().as_ref().map(shortened);
+        report.failed_digest = applied.failed_digest.as_ref().map(shortened);
+        report.checked = Some(checked(cx, &applied));
         if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }

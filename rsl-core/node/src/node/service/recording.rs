@@ -129,8 +129,9 @@ impl Service {
             return is_due.then_some(Kind::Readable(through));
         }
         let own_digests = Vec::from_iter(applied.digests.iter().copied());
-        let own_kind = applied.agreement.kind.filter(|_| applied.reproduced().is_some());
+        let own_kind = if applied.failed_digest.is_none() { applied.agreement.kind } else { None };
         let others = reports()
+            .filter(|report| report.failed_digest.is_none())
             .filter_map(|report| Voter::new(digest_kind(report), report.state.as_ref()?, &report.digests));
         let is_unknown =
             |member| member != own && self.connected.contains(&member) && self.report_of(member).is_none();

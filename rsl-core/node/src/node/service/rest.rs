@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use crate::shared::MIN_DIGEST_PAUSE;
 use crate::types::Instant;
 
 /// The pause between routine digests, as a multiple of the last digest's duration. Digests thus take about 1% of the time.
 pub(super) const ROUTINE_PAUSE: u32 = 100;
+/// The pause while a member waits for a digest. It exceeds the members' own minimum pause, so that no member
+/// skips the next digest.
+pub(super) const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 
 #[derive(Debug, Default)]
 pub(super) struct Rest {

@@ -108,6 +108,8 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         service: Some(ServiceReport {
             digests: vec![(Decree(4), 5)],
             state: Some(crate::wire::StateReport { set_version: 6, ..Default::default() }),
+            checked: Some(crate::wire::Checked::Unchecked),
+            failed_digest: Some("why".into()),
             ..ServiceReport::default()
         }),
         differences: "which".into(),

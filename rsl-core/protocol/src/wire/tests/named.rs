@@ -142,19 +142,26 @@ fn own_messages() -> Vec<(Named, Message)> {
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),
         ),
-        (
-            Named::ServiceReport(sender(), report.clone()),
-            Message::Prepare(carrier(12, &reported, b"\0\0\0\0\0\0")),
-        ),
+        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 8]))),
         (
             Named::ServiceAnswer(
                 sender(),
-                ServiceReport { state: Some(state), digest_took: Some(Duration::from_micros(3)), ..report },
+                ServiceReport {
+                    state: Some(state),
+                    digest_took: Some(Duration::from_micros(3)),
+                    checked: Some(crate::wire::Checked::Contradicted),
+                    ..report
+                },
             ),
             Message::Prepare(carrier(
                 13,
                 &reported,
-                &[b"\0\0\0\0\x01", stated.as_flattened(), b"\0\x01\x03\0\0\0\0\0\0\0"].concat(),
+                &[
+                    b"\0\0\0\0\x01",
+                    stated.as_flattened(),
+                    b"\0\x01\x03\0\0\0\0\0\0\0\x01\x04\0\0\0\0\0\0\0\0",
+                ]
+                .concat(),
             )),
         ),
         (
