@@ -60,6 +60,7 @@ use rsl_core_system::{descriptors, limits, threads};
 pub use deliver::NetEvent;
 pub use peer::PeerHealth;
 pub use poller::Waker;
+pub use rsl_core_system::sockets::before_read;
 pub use service::PacketService;
 pub use settings::NetSettings;
 pub use socket::BindRetry;

@@ -1,11 +1,12 @@
-//! Operating system support for the Replicated State Library, other than files and sockets: [`threads`] and the [`limits`] of the process.
-//! Services depend on `rsl-core`, not on this crate.
+//! Operating system support for the Replicated State Library: [`threads`], the [`limits`] of the process, and
+//! waits for [`sockets`]. Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 
 pub mod descriptors;
 pub mod limits;
+pub mod sockets;
 pub mod threads;
 
 /// The id of the user whose process has connected to a local socket. Only Linux provides this id without unsafe code.

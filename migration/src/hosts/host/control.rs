@@ -4,6 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use rsl_core::net::before_read;
 use serde_json::Value;
 
 use super::HostError;
@@ -87,11 +88,11 @@ impl Control {
             }
             self.stream.set_read_timeout(Some(left))?;
             let mut chunk = [0; 16 << 10];
-            match self.stream.read(&mut chunk) {
+            match before_read(&self.stream, || Ok(())).and_then(|()| self.stream.read(&mut chunk)) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.buffer.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // Unix reports a read timeout this way.
+                // A read timeout is reported this way.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     return Err(io::ErrorKind::TimedOut.into());
                 }

@@ -192,7 +192,7 @@ fn sender(message: impl AsRef<[u8]>) -> Option<String> {
 }
 
 fn is_pause(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+    matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock)
 }
 
 /// Writes each queued item once the link's rule allows it.

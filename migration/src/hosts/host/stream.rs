@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
+use rsl_core::net::before_read;
 use rsl_core::replica::Tls;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
@@ -52,7 +53,8 @@ impl Stream {
             }
         }
         socket.set_read_timeout(Some(notice))?;
-        socket.set_write_timeout(Some(notice))?;
+        // On Windows, a write that has timed out cannot be repeated.
+        socket.set_write_timeout(Some(if cfg!(windows) { SEND_TIMEOUT } else { notice }))?;
         let tls = tls.map(|tls| Arc::new(Mutex::new(tls)));
         Ok(Stream { socket, tls, encrypted: BytesMut::new() })
     }
@@ -69,9 +71,14 @@ impl Stream {
     }
 }
 
+fn read_from(mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    before_read(socket, || Ok(()))?;
+    socket.read(buffer)
+}
+
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.socket.read(buffer) };
+        let Some(tls) = &self.tls else { return read_from(&self.socket, buffer) };
         loop {
             match tls.lock().reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -81,7 +88,7 @@ impl Read for Stream {
             if self.encrypted.is_empty() {
                 // Read without holding the lock, so that the other thread can write meanwhile.
                 let mut piece = [0; PIECE];
-                let count = self.socket.read(&mut piece)?;
+                let count = read_from(&self.socket, &mut piece)?;
                 self.encrypted.extend_from_slice(&piece[..count]);
             }
             let mut tls = tls.lock();

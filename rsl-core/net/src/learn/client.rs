@@ -121,6 +121,33 @@ impl LearnCanceller {
     }
 }
 
+/// A client's socket. A read ends when the transfer is cancelled, and may be repeated after a timeout.
+struct Cancellable<'a> {
+    stream: &'a TcpStream,
+    canceller: &'a LearnCanceller,
+}
+
+impl Read for Cancellable<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        crate::before_read(self.stream, || self.canceller.check())?;
+        Quiet(self.stream).read(buffer)
+    }
+}
+
+impl Write for Cancellable<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Quiet(self.stream).write(bytes)
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        Quiet(self.stream).write_vectored(slices)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// The unparsed answer to a learn request. Reading returns 0 only at the end of the answer. A timeout or a
 /// cancellation is an error.
 #[derive(Debug)]
@@ -169,9 +196,10 @@ impl LearnStream {
     }
 
     fn read_socket(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut socket = Cancellable { stream: &self.stream, canceller: &self.canceller };
         match &mut self.tls {
-            Some(tls) => tls.read(&mut Quiet(&*self.stream), buffer),
-            None => Quiet(&*self.stream).read(buffer),
+            Some(tls) => tls.read(&mut socket, buffer),
+            None => socket.read(buffer),
         }
     }
 
@@ -305,7 +333,7 @@ pub(crate) fn open_stream(
             Err(error) => tracing::debug!(%server, %error, "no lane for a transfer"),
         }
     }
-    send(&stream, tls.as_mut(), &request)?;
+    send_on(Cancellable { stream: &stream, canceller }, tls.as_mut(), &request)?;
     let time_limit = TransferLimit::new(GRACE, MIN_RATE);
     Ok(LearnStream {
         stream,
@@ -319,8 +347,11 @@ pub(crate) fn open_stream(
 }
 
 /// Writes all bytes to a blocking socket, after the handshake if there is TLS.
-pub(super) fn send(stream: &TcpStream, tls: Option<&mut Session>, mut bytes: &[u8]) -> io::Result<()> {
-    let mut socket = Quiet(stream);
+pub(super) fn send(stream: &TcpStream, tls: Option<&mut Session>, bytes: &[u8]) -> io::Result<()> {
+    send_on(Quiet(stream), tls, bytes)
+}
+
+fn send_on(mut socket: impl Read + Write, tls: Option<&mut Session>, mut bytes: &[u8]) -> io::Result<()> {
     let Some(tls) = tls else { return socket.write_all(bytes) };
     let timed_out = |error: io::Error| {
         if is_timeout(&error) {
