@@ -66,7 +66,14 @@ impl LogFiles {
             lost: 0,
             retry: None,
         };
-        unless_full(files.next_file())?;
+        match unless_full(files.next_file()) {
+            // A backup or a viewer may keep the newest file from being written.
+            Err(_) if cfg!(windows) && path.is_file() => {
+                files.number = newest;
+                unless_full(files.next_file())?;
+            }
+            opened => opened?,
+        }
         Ok(files)
     }
 
@@ -317,6 +324,19 @@ mod tests {
         assert_eq!(LogFiles::open(path).unwrap().number, 13, "full");
         File::create(logs.join("rsl_svc2.exe_99.log")).unwrap();
         assert_eq!(numbers(&logs, "rsl_svc2.exe_").unwrap(), [99]);
+    }
+
+    #[test]
+    #[cfg(windows)]
+    fn a_reader_of_the_newest_file_does_not_fail_the_start() {
+        use std::os::windows::fs::OpenOptionsExt as _;
+        const FILE_SHARE_READ: u32 = 1;
+        let dir = tempfile::tempdir().unwrap();
+        let files = LogFiles::open(dir.path()).unwrap();
+        let newest = file_path(&files.directory, &files.prefix, 1);
+        drop(files);
+        let _reader = File::options().read(true).share_mode(FILE_SHARE_READ).open(newest).unwrap();
+        assert_eq!(LogFiles::open(dir.path()).unwrap().number, 2);
     }
 
     /// [HARD-581] While the disk is full, entries are lost and counted; nothing ends, and the next file says so.

@@ -162,6 +162,8 @@ impl Files for Replica<'_> {
     }
 
     fn begin_log(&mut self, log: u64, logs_vote: bool) -> Result<(), NoStart> {
+        // Close the replayed logs first, because Windows lets a log have only one writer.
+        self.indexed.clear();
         // Legacy writes this log from offset 0, over any existing contents [HARD-371].
         self.indexed = vec![IndexedLog::new(Decree(log), self.open(log)?.1)];
         if let Some(vote) = self.next_vote.take() {

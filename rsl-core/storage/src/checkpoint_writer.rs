@@ -247,7 +247,7 @@ impl Drop for Scratch<'_> {
     fn drop(&mut self) {
         if !self.stays {
             // A file that cannot be deleted here is deleted at the next start [STOR-3].
-            let _ = self.directory.disk.remove(&self.path);
+            let _ = self.directory.disk.try_remove(&self.path);
         }
     }
 }

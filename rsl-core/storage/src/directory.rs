@@ -237,7 +237,11 @@ impl Directory {
                 && super::partial_copy::source_in(&entry.name).is_none()
             {
                 let file = temp.join(&entry.name);
-                disk.remove(&file).map_err(failed(&file))?;
+                match disk.try_remove(&file) {
+                    // New files get other names, and the next start deletes this one.
+                    Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+                    removed => removed.map_err(failed(&file))?,
+                }
             }
         }
         Ok(Directory {
@@ -423,7 +427,7 @@ impl Directory {
     /// When the disk fails. Then the next start reads the journal.
     pub fn leave_journal(&self) -> io::Result<()> {
         *self.journal.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.disk.remove(&self.path.join(JOURNAL_FILE))?;
+        self.disk.try_remove(&self.path.join(JOURNAL_FILE))?;
         self.disk.sync_dir(&self.path)?;
         self.update_guard()
     }
@@ -436,7 +440,7 @@ impl Directory {
         let replaced = written.and_then(|()| self.disk.rename(&temp, &self.path.join(name)));
         if let Err(error) = replaced {
             // The temporary file is useless. If it cannot be removed, it is deleted at the next start.
-            let _ = self.disk.remove(&temp);
+            let _ = self.disk.try_remove(&temp);
             return Err(error);
         }
         self.disk.sync_dir(&self.path)

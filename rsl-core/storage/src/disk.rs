@@ -119,6 +119,15 @@ pub enum OpenMode {
     Create,
 }
 
+#[cfg(feature = "os")]
+impl OpenMode {
+    pub(super) fn options(self) -> std::fs::OpenOptions {
+        let mut options = std::fs::OpenOptions::new();
+        options.read(true).write(self != OpenMode::Read).create_new(self == OpenMode::Create);
+        options
+    }
+}
+
 /// A name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
@@ -167,12 +176,36 @@ pub enum LockError {
 }
 
 /// A file system. Several threads may call it at the same time.
+///
+/// On Windows, a program that has a file open can keep others from opening, renaming or removing it. The disk
+/// of a [running member](Self::hold) then waits, and any other disk fails with `ResourceBusy`.
 pub trait Disk: Send + Sync {
     /// Opens a file.
     ///
     /// # Errors
     /// `NotFound`, `AlreadyExists`, and errors of the device.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
+
+    /// Like [`open`](Self::open), for work that is not worth a wait for another program.
+    ///
+    /// # Errors
+    /// Like [`open`](Self::open), and `ResourceBusy`.
+    fn try_open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.open(path, mode)
+    }
+
+    /// Whether nobody can write or delete a log that is open for writing, not even the same process.
+    fn protects_open_logs(&self) -> bool {
+        false
+    }
+
+    /// Opens a log for reading, with the [protection](Self::protects_open_logs) of one that is being written.
+    ///
+    /// # Errors
+    /// Like [`open`](Self::open).
+    fn open_protected(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.open(path, OpenMode::Read)
+    }
 
     /// Renames a file or a directory within the file system. Replaces an existing file of the new name.
     ///
@@ -185,6 +218,14 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `NotFound`, and errors of the device.
     fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Like [`remove`](Self::remove), for a file that may as well be removed later.
+    ///
+    /// # Errors
+    /// Like [`remove`](Self::remove), and `ResourceBusy`.
+    fn try_remove(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
 
     /// Lists the names in a directory, in any order.
     ///
@@ -223,6 +264,8 @@ pub trait Disk: Send + Sync {
 
     /// Returns a view of this disk that pins `directory`. Paths below it keep referring to the same directory, even after it is renamed,
     /// its volume is detached, or the process changes its working directory. `None` if the disk does not support this.
+    ///
+    /// On Windows the lock already keeps the directory in place, and the view waits for files that are in use.
     fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
         let _ = directory;
         None

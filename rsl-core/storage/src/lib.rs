@@ -7,6 +7,7 @@
 //! | `disk.rs` | [`Disk`]: the file system operations, and what survives a power failure |
 //! | `os.rs` | [`OsDisk`]: the file system of the operating system |
 //! | `sys.rs` | the system calls that differ between operating systems |
+//! | `windows/` | shares files with other programs on Windows, and waits for those that are in use |
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `place.rs`, `held.rs` | a directory that is moved, deleted or replaced while its replica runs |
@@ -98,6 +99,8 @@ mod sys;
 #[cfg(feature = "os")]
 mod tool_disk;
 pub mod tools;
+#[cfg(all(feature = "os", windows))]
+mod windows;
 
 use rsl_core_protocol::{engine, format, types, wire};
 #[cfg(feature = "os")]

@@ -37,11 +37,13 @@ pub struct IndexedLog {
     pub end: u64,
 }
 
-/// The file of an indexed log. Only the newest file stays open, so that a replica that cannot delete its old logs does not run out of file
-/// descriptors [HARD-103].
+/// The file of an indexed log. On Unix only the newest file stays open, so that a replica that cannot delete
+/// its old logs does not run out of file descriptors [HARD-103].
 #[derive(Clone)]
 pub(super) enum LogFile {
     Open(Arc<dyn DiskFile>),
+    /// An earlier file that a restart needs. It stays open if that [protects](Disk::protects_open_logs) it.
+    Protected(Arc<dyn DiskFile>, Arc<dyn Disk>),
     /// A file that is opened for each read.
     Closed(Arc<dyn Disk>),
 }
@@ -50,8 +52,18 @@ impl LogFile {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         match self {
             LogFile::Open(file) => Ok(Arc::clone(file)),
-            LogFile::Closed(disk) => disk.open(path, OpenMode::Read),
+            LogFile::Protected(_, disk) | LogFile::Closed(disk) => disk.open(path, OpenMode::Read),
         }
+    }
+
+    /// Ends the writing of this file.
+    fn finish(&mut self, disk: &Arc<dyn Disk>) {
+        *self = match self {
+            LogFile::Open(file) if disk.protects_open_logs() => {
+                LogFile::Protected(Arc::clone(file), Arc::clone(disk))
+            }
+            _ => LogFile::Closed(Arc::clone(disk)),
+        };
     }
 }
 
@@ -122,7 +134,7 @@ impl IndexedLog {
     pub(super) fn open_file(&self) -> Arc<dyn DiskFile> {
         match &self.file {
             LogFile::Open(file) => Arc::clone(file),
-            LogFile::Closed(_) => unreachable!("the newest log is open"),
+            LogFile::Protected(..) | LogFile::Closed(_) => unreachable!("the newest log is open"),
         }
     }
 
@@ -251,11 +263,33 @@ impl LogIndex {
         self.read().front().map_or(Decree::ZERO, |log| log.name)
     }
 
-    /// Adds a file after its first record has become durable [XFER-28]. Closes the previous file.
+    /// After a restart, protects the logs before the newest one from other programs, if the disk can.
+    pub(super) fn protect(&self, disk: &Arc<dyn Disk>) -> io::Result<()> {
+        if !disk.protects_open_logs() {
+            return Ok(());
+        }
+        for log in self.write().iter_mut().rev().skip(1) {
+            if matches!(log.file, LogFile::Closed(_)) && log.end > 0 {
+                log.file = LogFile::Open(disk.open_protected(&self.path(log.name))?);
+            }
+            log.file.finish(disk);
+        }
+        Ok(())
+    }
+
+    /// The file of the log `name`, if the index keeps it open.
+    pub(super) fn kept_open(&self, name: Decree) -> Option<Arc<dyn DiskFile>> {
+        match &self.read().iter().rfind(|log| log.name == name)?.file {
+            LogFile::Open(file) | LogFile::Protected(file, _) => Some(Arc::clone(file)),
+            LogFile::Closed(_) => None,
+        }
+    }
+
+    /// Adds a file after its first record has become durable [XFER-28].
     pub(super) fn add(&self, log: IndexedLog, disk: &Arc<dyn Disk>) {
         let mut files = self.write();
         if let Some(last) = files.back_mut() {
-            last.file = LogFile::Closed(Arc::clone(disk));
+            last.file.finish(disk);
         }
         files.push_back(log);
     }
@@ -372,9 +406,12 @@ impl LogIndex {
     pub fn trim(&self, serve_from: Decree) {
         let (mut files, mut older) = (self.write(), self.older());
         while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {
-            let log = files.pop_front();
+            let Some(mut log) = files.pop_front() else { break };
+            if let LogFile::Protected(_, disk) = &log.file {
+                log.file = LogFile::Closed(Arc::clone(disk));
+            }
             if let Some(older) = &mut *older {
-                older.extend(log);
+                older.push_back(log);
             }
         }
     }

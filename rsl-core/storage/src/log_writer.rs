@@ -96,7 +96,7 @@ pub struct LogWriter {
     /// overwriting older records that follow `end` [HARD-371].
     can_cut: bool,
     /// A handle to `file` that is set while the file's newest records are durable only in a journal.
-    journaled_file: Option<Arc<dyn DiskFile>>,
+    journaled_file: Option<Arc<JournaledLog>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
     /// The number of records in `pending`.
@@ -265,6 +265,9 @@ impl LogWriter {
     pub fn close(&mut self) -> std::io::Result<()> {
         if let Some(file) = &self.journaled_file {
             file.sync()?;
+            if self.disk.protects_open_logs() {
+                file.close();
+            }
             self.journaled_file = None;
         }
         if self.failed.is_some() {
@@ -345,7 +348,7 @@ impl LogWriter {
             Some(name) => {
                 self.close()?;
                 self.preallocation.start_file();
-                Some((name, create_log(&*self.disk, &self.path(name))?))
+                Some((name, self.create(name)?))
             }
             None => None,
         };
@@ -389,11 +392,31 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Like [`create_log`], which would wait forever for a log that this writer itself protects.
+    fn create(&self, name: Decree) -> std::io::Result<Arc<dyn DiskFile>> {
+        if self.disk.protects_open_logs()
+            && let Some(file) = self.index.kept_open(name)
+        {
+            return if file.size()? == 0 { Ok(file) } else { Err(std::io::ErrorKind::AlreadyExists.into()) };
+        }
+        create_log(&*self.disk, &self.path(name))
+    }
+
     fn fail(&mut self, name: Decree, reason: &dyn std::fmt::Display) -> LogWriteError {
         let error = LogWriteError { path: self.path(name), reason: reason.to_string() };
         self.pending.clear();
         self.failed = Some(error.clone());
         error
+    }
+}
+
+impl Drop for LogWriter {
+    fn drop(&mut self) {
+        if self.disk.protects_open_logs()
+            && let Some(file) = &self.journaled_file
+        {
+            file.close();
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The operating system's file system.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -236,18 +236,11 @@ impl DirLock for OsLock {
 
 impl Disk for OsDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => {}
-            OpenMode::Write => {
-                options.write(true);
-            }
-            OpenMode::Create => {
-                options.write(true).create_new(true);
-            }
-        }
-        OsDisk::adopt_unless_directory(limits::open_reserved(|| options.open(path))?, mode)
+        sys::briefly(|| self.try_open(path, mode))
+    }
+
+    fn try_open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        OsDisk::adopt_unless_directory(limits::open_reserved(|| sys::open(path, mode))?, mode)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -298,13 +291,16 @@ impl Disk for OsDisk {
     }
 
     fn free_space(&self, directory: &Path) -> io::Result<u64> {
-        fs4::available_space(directory)
+        sys::free_space(directory)
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
-        OsDisk::lock_with(directory, |path| options.open(path))
+        OsDisk::lock_with(directory, sys::open_lock)
+    }
+
+    #[cfg(windows)]
+    fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
+        Some(Arc::new(super::windows::waiting::WaitingDisk::new(directory)))
     }
 
     #[cfg(target_os = "linux")]
@@ -336,8 +332,8 @@ impl OsDisk {
     /// Returns `OpenOptions` that fail if the last component of the path is a symbolic link.
     #[cfg(unix)]
     #[must_use]
-    pub fn without_links() -> OpenOptions {
-        let mut options = OpenOptions::new();
+    pub fn without_links() -> fs::OpenOptions {
+        let mut options = fs::OpenOptions::new();
         std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, libc::O_NOFOLLOW);
         options
     }

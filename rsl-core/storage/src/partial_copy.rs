@@ -95,7 +95,7 @@ impl Directory {
     pub fn drop_partial_copy(&self) {
         self.partial_sources()
             .into_iter()
-            .for_each(|source| drop(self.disk.remove(&self.partial_path(source))));
+            .for_each(|source| drop(self.disk.try_remove(&self.partial_path(source))));
     }
 
     /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. `stream` may begin at

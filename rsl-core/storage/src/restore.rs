@@ -193,6 +193,7 @@ fn restore_with(
     }
     set_aside(directory, &mut replay, known)?;
     let log = open_log(directory, settings, &mut replay)?;
+    log.index().protect(directory.disk()).map_err(failed)?;
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
@@ -271,7 +272,9 @@ fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreEr
     let checkpoint = replay.checkpoint.iter().map(|loaded| FileName::Checkpoint(loaded.info.decree));
     for name in logs.chain(checkpoint) {
         let path = directory.file(name);
-        let synced = match directory.disk().open(&path, OpenMode::Write) {
+        let synced = match directory.disk().try_open(&path, OpenMode::Write) {
+            // A sync needs write access on Windows, which a backup that reads the file may deny for hours.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),
             // Skip the sync if this process may not write the file. The file belongs to another user, who is responsible for syncing it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             // If the sync fails, rewrite the file now. The system reports a write error only once, so a sync after the next restart would

@@ -114,7 +114,7 @@ impl Directory {
             .map(|name| self.file(name))
             .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
             .filter_map(|path| {
-                self.disk.remove(&path).map(|()| pause()).err().map(|error| DeleteError { path, error })
+                self.disk.try_remove(&path).map(|()| pause()).err().map(|error| DeleteError { path, error })
             })
             .collect()
     }
@@ -130,7 +130,7 @@ impl Directory {
             let path = self.file(name);
             // Sync each deletion. Otherwise a deleted checkpoint could reappear after a power failure, without the logs that are deleted
             // next.
-            match self.disk.remove(&path).and_then(|()| self.disk.sync_dir(self.path())) {
+            match self.disk.try_remove(&path).and_then(|()| self.disk.sync_dir(self.path())) {
                 Ok(()) => {
                     tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early")
                 }

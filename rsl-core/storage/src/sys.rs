@@ -6,6 +6,9 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
 
+#[cfg(windows)]
+pub(super) use crate::windows::sharing::{briefly, open, open_lock, remove, rename};
+
 /// The maximum time to wait for a directory lock. It is zero on Unix, which releases a lock as soon as the process that holds it ends.
 #[cfg(unix)]
 pub(super) const LOCK_TIMEOUT: Duration = Duration::ZERO;
@@ -125,17 +128,28 @@ pub(super) fn leave_cache(file: &File, offset: u64, length: Option<NonZeroU64>) 
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn leave_cache(_file: &File, _offset: u64, _length: Option<NonZeroU64>) {}
 
+/// Opens a file.
+#[cfg(unix)]
+pub(super) fn open(path: &Path, mode: crate::OpenMode) -> io::Result<File> {
+    mode.options().open(path)
+}
+
+/// Opens or creates a lock file, or the file that names its owner.
+#[cfg(unix)]
+pub(super) fn open_lock(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create(true).truncate(false).open(path)
+}
+
+/// Runs an action once, because no other program can keep it from its file.
+#[cfg(unix)]
+pub(super) fn briefly<T>(action: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    action()
+}
+
 /// Renames a file and replaces an existing file of the new name.
 #[cfg(unix)]
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)
-}
-
-/// Renames a file and replaces an existing file of the new name. The replica opens all its files in a mode that allows them to be renamed
-/// or deleted while open.
-#[cfg(windows)]
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    undisturbed(|| std::fs::rename(from, to))
 }
 
 /// Removes a file.
@@ -144,31 +158,13 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     std::fs::remove_file(path)
 }
 
-/// Removes a file. Without POSIX semantics (before Windows 10 1809, and under Wine) the name stays until the last
-/// handle is closed, and opening the file fails meanwhile.
-#[cfg(windows)]
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    undisturbed(|| std::fs::remove_file(path))
-}
-
-/// Repeats an action for up to about a second while another process has locked the file, as indexers and virus
-/// scanners do briefly.
-#[cfg(windows)]
-fn undisturbed(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    use windows_sys::Win32::Foundation::{ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION};
-    let mut pause = Duration::from_millis(1);
-    for _ in 0..10 {
-        let code = match action() {
-            Ok(()) => return Ok(()),
-            Err(error) => error.raw_os_error().and_then(|code| u32::try_from(code).ok()),
-        };
-        if !matches!(code, Some(ERROR_ACCESS_DENIED | ERROR_SHARING_VIOLATION)) {
-            break;
-        }
-        std::thread::sleep(pause);
-        pause *= 2;
+/// The free disk space for files in a directory, in bytes.
+pub(super) fn free_space(directory: &Path) -> io::Result<u64> {
+    match fs4::available_space(directory) {
+        // Unlike std, `fs4` does not add the prefix that a path of more than 260 characters needs.
+        Err(_) if cfg!(windows) => fs4::available_space(directory.canonicalize()?),
+        result => result,
     }
-    action()
 }
 
 /// Waits until the names in a directory are on stable storage.
@@ -224,11 +220,9 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     use std::os::windows::fs::OpenOptionsExt;
     /// This flag is needed to open a directory.
     const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
-    let opened = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .custom_flags(FILE_FLAG_BACKUP_SEMANTICS)
-        .open(directory);
+    let mut options = File::options();
+    options.read(true).write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
+    let opened = briefly(|| crate::windows::sharing::open_with(&options, directory));
     match opened.and_then(|directory| directory.sync_all()) {
         // Ignore this error, because NTFS persists directory changes in order even without a flush.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -240,8 +234,8 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the device and inode numbers that identify a file. Windows needs no such id, because it does not allow a directory with an open
-/// file to be removed or replaced.
+/// Returns the device and inode numbers that identify a file. Windows needs no such id: nobody can delete the
+/// open lock file there, so its directory can be neither removed nor renamed.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "other systems have none")]
 pub(super) fn file_id(metadata: &std::fs::Metadata) -> Option<(u64, u64)> {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 use super::os::OsDisk;
 
-/// The real file system, with the safeguards for symlinks and file ownership that a tool needs under `sudo`. On Windows it is the same as
-/// [`OsDisk`].
+/// The real file system, with the safeguards for symlinks and file ownership that a tool needs under `sudo`. On Windows it is like
+/// [`OsDisk`], but never waits long for a file that is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToolDisk {
     /// Used to modify an existing member directory. New files inherit the directory's permissions, so that the member can use them.
@@ -55,6 +55,9 @@ impl Disk for ToolDisk {
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
+        if cfg!(windows) {
+            return OsDisk.lock(directory);
+        }
         OsDisk::lock_with(directory, |path| match guarded::create(*self, path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => guarded::reopen(path),
             created => created,
@@ -180,16 +183,17 @@ mod guarded {
     use std::io;
     use std::path::Path;
 
-    use super::{Disk as _, OsDisk, ToolDisk};
+    use super::{Disk as _, OpenMode, OsDisk, ToolDisk};
     use crate::format::TEMP_DIRECTORY;
+    use crate::sys;
     pub(super) use crate::sys::{remove, rename};
 
     pub(super) fn reopen(path: &Path) -> io::Result<File> {
-        File::options().read(true).write(true).open(path)
+        sys::briefly(|| sys::open(path, OpenMode::Write))
     }
 
     pub(super) fn create(_: ToolDisk, path: &Path) -> io::Result<File> {
-        File::options().read(true).write(true).create_new(true).open(path)
+        sys::open(path, OpenMode::Create)
     }
 
     pub(super) fn create_dir(_: ToolDisk, path: &Path) -> io::Result<()> {

@@ -161,6 +161,23 @@ fn what_a_killed_replica_has_left_is_replaced() {
 
 #[test]
 #[cfg(windows)]
+fn a_start_waits_for_a_reader_of_the_file_that_a_crash_has_left() {
+    use std::os::windows::fs::OpenOptionsExt as _;
+    const FILE_SHARE_READ: u32 = 1;
+    let (_directory, path) = place();
+    fs::write(&path, []).unwrap();
+    let reader = fs::File::options().read(true).share_mode(FILE_SHARE_READ).open(&path).unwrap();
+    let backup = std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        drop(reader);
+    });
+    let _server = start(&path).unwrap();
+    reach(&path).unwrap();
+    backup.join().unwrap();
+}
+
+#[test]
+#[cfg(windows)]
 fn a_pipe_is_believed_only_by_a_file_that_is_held_and_names_its_owner() {
     let (directory, path) = place();
     let (_server, copy) = (start(&path).unwrap(), directory.path().join("copy"));

@@ -36,15 +36,28 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     Ok((Listener(listener), Entrance { path: path.to_owned(), _held: file, stopper }))
 }
 
-/// Opens the file with exclusive write access. Fails if the file holds anything other than a `PipeNote`.
+/// Opens the file with exclusive write access, and waits for a reader that prevents this, such as a backup.
+/// Fails if the file holds anything other than a `PipeNote`.
 fn claim(path: &Path) -> io::Result<File> {
-    let (mut options, begun) = (options_for(path)?, Instant::now());
+    let mut options = options_for(path)?;
+    let mut begun = Instant::now();
+    let mut has_warned = false;
     options.write(true).create(true).truncate(false).share_mode(NO_OTHER_WRITER);
     loop {
         match options.open(path) {
             Err(error) if is_held(&error) && begun.elapsed() < BUSY => std::thread::sleep(ACCEPT_PAUSE),
             Err(error) if is_held(&error) => {
-                return Err(io::Error::new(io::ErrorKind::AddrInUse, "a running process has it"));
+                if options_for(path)?.share_mode(NO_OTHER_WRITER).open(path).is_err() {
+                    return Err(io::Error::new(io::ErrorKind::AddrInUse, "a running process has it"));
+                }
+                if !has_warned {
+                    tracing::warn!(
+                        "the replica waits for a file: {} is in use by another program",
+                        path.display()
+                    );
+                    has_warned = true;
+                }
+                begun = Instant::now();
             }
             opened => return opened.and_then(|file| PipeNote::read(&file).map(|_| file)),
         }

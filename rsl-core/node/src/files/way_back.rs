@@ -69,7 +69,7 @@ impl Files {
             let path = self.checkpoint_path(decree);
             let is_marked = CheckpointReader::open(disk, &path)
                 .is_ok_and(|mut state| saved_by(&mut state).is_ok_and(|build| build > 0));
-            if is_marked && disk.remove(&path).is_ok() {
+            if is_marked && disk.try_remove(&path).is_ok() {
                 tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early");
                 return disk.sync_dir(self.directory.path()).is_ok();
             }

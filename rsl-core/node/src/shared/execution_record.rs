@@ -198,7 +198,7 @@ impl NoteFile {
             None => {
                 let path = directory.join(EXECUTION_FILE);
                 self.file.insert(
-                    disk.open(&path, OpenMode::Write).or_else(|_| disk.open(&path, OpenMode::Create))?,
+                    disk.try_open(&path, OpenMode::Write).or_else(|_| disk.open(&path, OpenMode::Create))?,
                 )
             }
         };

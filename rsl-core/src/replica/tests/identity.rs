@@ -179,3 +179,24 @@ fn a_member_with_another_history_cannot_show_that_a_directory_is_old() {
     assert!(!set.replicas[2].1.events().contains(&Event::Status(true)));
     set.unload();
 }
+
+/// A backup reads the identity file during an election. The member neither ends nor votes without having
+/// written the file [V7-48].
+#[test]
+#[cfg(windows)]
+fn an_election_waits_for_a_reader_of_the_identity_file() {
+    use std::os::windows::fs::OpenOptionsExt as _;
+    const FILE_SHARE_READ: u32 = 1;
+    let cluster = TestCluster::start(ProtocolVersion::V6);
+    until(|| cluster.replicas.iter().all(|(replica, _)| replica.set_identity().is_some()));
+    let primary = cluster.settle(b"before", 1);
+    let secondary = cluster.place.node(u32::from(primary == 0)).id;
+    let path = cluster.place.path().join(secondary.to_string()).join(IDENTITY_FILE);
+    let reader = fs::File::options().read(true).share_mode(FILE_SHARE_READ).open(path).unwrap();
+    cluster.replicas[primary].0.unload();
+    std::thread::sleep(Duration::from_secs(5));
+    assert!(!cluster.replicas.iter().any(|(replica, _)| replica.is_primary()));
+    drop(reader);
+    cluster.serve(b"after", 2, Some(primary));
+    cluster.unload();
+}

@@ -42,6 +42,7 @@ fn is_replaced(extension: &str, from_end: usize) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "there, a test cannot write to the log of a running replica")]
 fn a_damaged_log_is_replaced_by_a_checkpoint() {
     // The first page of the last record.
     is_replaced("log", 500);

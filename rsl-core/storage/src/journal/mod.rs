@@ -18,6 +18,8 @@ mod repair;
 mod writer;
 
 pub(super) use journaled_log::JournaledLog;
+#[cfg(all(feature = "os", windows))]
+pub(super) use reader::name_of;
 pub(super) use recovery::recover;
 pub use recovery::{
     EarlierRuns, journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal,

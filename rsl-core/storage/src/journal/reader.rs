@@ -128,7 +128,7 @@ impl Contents {
 }
 
 /// The number in the name of a journal file. `None` for other files.
-pub(super) fn name_of(path: &Path) -> Option<u64> {
+pub(crate) fn name_of(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_suffix(SUFFIX)?.parse::<u32>().ok().map(u64::from)
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::JournaledLog;
 use super::reader::{Contents, HEAD, SUFFIX, name_of};
 use super::recovery::{EarlierRuns, journal_path_from};
 use crate::directory::sync_name;
@@ -163,11 +164,11 @@ impl Journal {
         &mut self,
         key: JournalKey,
         log: Decree,
-        file: &Arc<dyn DiskFile>,
+        file: &Arc<JournaledLog>,
         offset: u64,
         bytes: &[u8],
     ) {
-        self.logs.entry((key, log)).or_insert_with(|| Arc::clone(file));
+        self.logs.entry((key, log)).or_insert_with(|| Arc::clone(file) as _);
         self.block.add(key, log, offset, bytes);
     }
 
@@ -269,7 +270,8 @@ fn create(disk: &dyn Disk, directory: &Path, name: u64, size: u64) -> io::Result
     let file = disk.open(&path, OpenMode::Create)?;
     if let Err(error) = write_zeroes(&*file, 0, size).and_then(|()| file.sync()) {
         // Remove the incomplete file, so that repeated attempts do not fill the disk. If the removal fails, the file only wastes space.
-        let _ = disk.remove(&path);
+        drop(file);
+        let _ = disk.try_remove(&path);
         return Err(error);
     }
     disk.sync_dir(directory)?;

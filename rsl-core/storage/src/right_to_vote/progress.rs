@@ -16,9 +16,10 @@ impl Directory {
     /// synced, because a stale value is still a valid lower bound, and a torn file is not treated as data loss.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk fails, or another program keeps the file from being written.
     pub fn keep_progress(&self, progress: &Progress) -> io::Result<()> {
-        write_progress(&*self.disk, self.path(), progress).map(drop)
+        let path = self.path().join(PROGRESS_FILE);
+        overwrite(|mode| self.disk.try_open(&path, mode), progress).map(drop)
     }
 
     /// Reads the progress file, which records how far the logs have reached. If the file is missing or damaged, the result names no decree.
@@ -82,8 +83,15 @@ pub(crate) fn write_progress(
     progress: &Progress,
 ) -> io::Result<Arc<dyn DiskFile>> {
     let path = directory.join(PROGRESS_FILE);
-    let file = match disk.open(&path, OpenMode::Write) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create)?,
+    overwrite(|mode| disk.open(&path, mode), progress)
+}
+
+fn overwrite(
+    open: impl Fn(OpenMode) -> io::Result<Arc<dyn DiskFile>>,
+    progress: &Progress,
+) -> io::Result<Arc<dyn DiskFile>> {
+    let file = match open(OpenMode::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => open(OpenMode::Create)?,
         opened => opened?,
     };
     let bytes = progress.encode();

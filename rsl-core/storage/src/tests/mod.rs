@@ -37,6 +37,8 @@ mod restart;
 mod restore_point;
 mod room;
 mod scenarios;
+#[cfg(all(feature = "os", windows))]
+mod sharing;
 mod shortfall;
 mod takeover;
 mod zeroes;

@@ -249,6 +249,7 @@ fn a_replica_restarts_on_real_files() {
         let Record::Vote(next) = big_vote(4, 1, 3000) else { panic!("a vote") };
         save(&directory, new_checkpoint(3, next, ballot(1)), b"the state").unwrap();
         directory.write_defunct(2).unwrap();
+        restored.log.index().trim(Decree(3));
         assert!(directory.retain(Retention { max_checkpoints: 1, max_logs: 1 }).is_empty());
     }
     let directory = open();
