@@ -213,7 +213,7 @@ namespace ManagedRSLib.Tests
             Expect.True(printed.Contains("has interface 9.0; this assembly needs"), printed);
             File.Copy(Path.Combine(Path.Combine(here, "foreign"), LibraryName), beside, true);
             Expect.Same(7, Run(program, "library", out printed), "another library: " + printed);
-            Expect.True(printed.Contains("is not that of RSL"), printed);
+            Expect.True(printed.Contains("is not that of RSL") && printed.Contains("Delete " + Path.GetFullPath(beside)), printed);
             File.WriteAllText(beside, "no library");
             Directory.Delete(packaged, true);
             Expect.Same(7, Run(program, "library", out printed), "no library: " + printed);

@@ -38,11 +38,12 @@ namespace ManagedRSLib.ManagedRSLInterop
                     // Elsewhere the runtime finds librsl.so or librsl.dylib by itself. Loading it first would not help: musl and
                     // macOS do not know a library by its plain name after it was loaded by its path.
                     var isPackaged = windows || HasGlibc();
+                    var foreign = new List<string>();
                     if (isPackaged)
                     {
-                        Preload(windows);
+                        Preload(windows, foreign);
                     }
-                    Compare(isPackaged ? Missing : NotPackaged);
+                    Compare(isPackaged ? Missing : NotPackaged, foreign);
                     loaded = true;
                 }
             }
@@ -50,9 +51,10 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         /// <summary>
         /// Loads the library from where packages and copies keep it: beside the assembly, or by system and architecture. Where
-        /// there is none the runtime looks in its usual places, and has the words for what is wrong.
+        /// there is none the runtime looks in its usual places, and has the words for what is wrong. Other libraries of
+        /// the same name, such as the legacy RSL.dll, are passed over and added to <paramref name="foreign"/>.
         /// </summary>
-        private static void Preload(bool windows)
+        private static void Preload(bool windows, List<string> foreign)
         {
             var name = windows ? "rsl.dll" : "librsl.so";
             // The system refuses a library for another architecture.
@@ -60,7 +62,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             foreach (var directory in Directories())
             {
                 var packaged = systems.Select(system => Path.Combine(Path.Combine(Path.Combine(directory, "runtimes"), system), "native"));
-                if (new[] { directory }.Concat(packaged).Any(place => IsLoaded(Path.Combine(place, name), windows)))
+                if (new[] { directory }.Concat(packaged).Any(place => IsLoaded(Path.Combine(place, name), windows, foreign)))
                 {
                     return;
                 }
@@ -80,9 +82,32 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        private static bool IsLoaded(string file, bool windows)
+        private static bool IsLoaded(string file, bool windows, List<string> foreign)
         {
-            return File.Exists(file) && (windows ? LoadLibraryW(file) : dlopen(file, NowAndGlobal)) != IntPtr.Zero;
+            if (!File.Exists(file))
+            {
+                return false;
+            }
+            var library = windows ? LoadLibraryW(file) : dlopen(file, NowAndGlobal);
+            if (library == IntPtr.Zero)
+            {
+                return false;
+            }
+            if ((windows ? GetProcAddress(library, OurFunction) : dlsym(library, OurFunction)) != IntPtr.Zero)
+            {
+                return true;
+            }
+            foreign.Add(file);
+            // Of two loaded libraries with one name, the system would give the runtime the first.
+            if (windows)
+            {
+                FreeLibrary(library);
+            }
+            else
+            {
+                dlclose(library);
+            }
+            return false;
         }
 
         /// <summary>
@@ -105,7 +130,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return directories;
         }
 
-        private static void Compare(string whenMissing)
+        private static void Compare(string whenMissing, List<string> foreign)
         {
             uint version;
             try
@@ -118,7 +143,11 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (EntryPointNotFoundException other)
             {
-                throw new DllNotFoundException("The native library that was found is not that of RSL: " + other.Message, other);
+                // A runtime may look beside the assembly first, whatever is loaded already.
+                var file = foreign.FirstOrDefault() ?? "the RSL.dll or librsl.so on the system's search path";
+                throw new DllNotFoundException(
+                    "The native library that was found is not that of RSL for this assembly. It may be the legacy RSL.dll. Delete " + file
+                    + ", remove the step of the build that copies it, and build again.", other);
             }
             catch (BadImageFormatException other)
             {
@@ -159,9 +188,16 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
 
         private const int NowAndGlobal = 0x102;
+        private const string OurFunction = "rsl_abi_version";
 
         [DllImport("kernel32", CharSet = CharSet.Unicode, ExactSpelling = true)]
         private static extern IntPtr LoadLibraryW(string path);
+
+        [DllImport("kernel32", ExactSpelling = true)]
+        private static extern IntPtr GetProcAddress(IntPtr library, [MarshalAs(UnmanagedType.LPStr)] string name);
+
+        [DllImport("kernel32", ExactSpelling = true)]
+        private static extern int FreeLibrary(IntPtr library);
 
         [DllImport("libc", ExactSpelling = true)]
         private static extern IntPtr gnu_get_libc_version();
@@ -169,5 +205,11 @@ namespace ManagedRSLib.ManagedRSLInterop
         // Called only where there is glibc, whose versions before 2.34 have it nowhere else.
         [DllImport("libdl.so.2", ExactSpelling = true)]
         private static extern IntPtr dlopen([MarshalAs(UnmanagedType.LPStr)] string path, int flags);
+
+        [DllImport("libdl.so.2", ExactSpelling = true)]
+        private static extern IntPtr dlsym(IntPtr library, [MarshalAs(UnmanagedType.LPStr)] string name);
+
+        [DllImport("libdl.so.2", ExactSpelling = true)]
+        private static extern int dlclose(IntPtr library);
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod install;
 pub(crate) mod licences;
 pub(crate) mod linux;
 pub(crate) mod nuget;
+mod nuget_samples;
 pub(crate) mod replicated_dotnet;
 pub(crate) mod system_packages;
 pub(crate) mod windows_arm;

@@ -7,11 +7,12 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail, ensure};
 use compat_support::managed::{self, GET_CORE, GET_MONO, Sdk};
 use compat_support::native;
+use compat_support::windows::STATIC_MSVC;
 
 use crate::base::sources::root;
 use crate::base::tools::tool;
 use crate::packages::linux::{self, Processor};
-use crate::packages::windows_arm;
+use crate::packages::{nuget_samples, windows_arm};
 
 /// What every package holds, and below `runtimes` the native libraries.
 const ENTRIES: &[&str] = &[
@@ -25,6 +26,9 @@ const ENTRIES: &[&str] = &[
     "build/net40/ManagedRSLib.targets",
     "buildTransitive/net40/ManagedRSLib.targets",
     "buildTransitive/netstandard2.0/ManagedRSLib.targets",
+    "build/native/ManagedRSLib.targets",
+    "build/native/include/rsl.h",
+    "build/native/include/rslutil.h",
     "README.md",
     "LICENSE",
 ];
@@ -91,6 +95,9 @@ fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path, complete: b
     for (references, name) in [(&usual, SIGNED), (&unsigned_references()?, UNSIGNED)] {
         use_with_sdk(sdk, &project(references, feed)?, name, complete, with_windows)?;
     }
+    if with_windows {
+        nuget_samples::check(sdk, feed)?;
+    }
     publish(sdk, &project(&usual, feed)?, &unpacked.join("runtimes").join(LINUX))
 }
 
@@ -133,10 +140,11 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<PathBuf> 
         fs::remove_dir_all(cached)?;
     }
     let runtimes = fresh("runtimes")?;
-    for (place, built) in natives {
-        let place = runtimes.join(place);
+    let for_linker = fresh("linker")?;
+    let loaded = natives.iter().map(|(place, built)| (runtimes.join(place), built.clone()));
+    for (place, built) in loaded.chain(linker_libraries(natives, &for_linker)) {
         fs::create_dir_all(place.parent().context("a file in a directory")?)?;
-        fs::copy(built, place)?;
+        fs::copy(&built, place).with_context(|| built.display().to_string())?;
     }
     let mut command = sdk.dotnet();
     command.arg("pack").arg(root().join("csharp-bindings/ManagedRSLib/ManagedRSLib.csproj"));
@@ -145,10 +153,24 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<PathBuf> 
     command.arg(format!("-p:RslOutput={}/", out.display()));
     command.arg(format!("-p:PackageOutputPath={}", feed.display()));
     command.arg(format!("-p:NativeLibraries={}", runtimes.display()));
+    command.arg(format!("-p:LinkerLibraries={}", for_linker.display()));
     command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
     native::run(&mut command)?;
     ensure!(package.is_file(), "{} was not made", package.display());
     Ok(package)
+}
+
+/// What Microsoft's linker needs: where each file goes below `directory`, and the file itself.
+fn linker_libraries(natives: &[(&str, PathBuf)], directory: &Path) -> Vec<(PathBuf, PathBuf)> {
+    let mut libraries = Vec::new();
+    for (place, built) in natives {
+        let Some(runtime) = place.strip_suffix("/native/rsl.dll") else { continue };
+        let names: &[&str] = if *place == WINDOWS { &["rsl.lib", STATIC_MSVC] } else { &["rsl.lib"] };
+        for name in names {
+            libraries.push((directory.join(runtime).join(name), built.with_file_name(name)));
+        }
+    }
+    libraries
 }
 
 fn no_registry() -> PathBuf {
@@ -180,6 +202,9 @@ fn check(package: &Path, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
     for (place, built) in natives {
         let packed = fs::read(runtimes.join(place)).with_context(|| format!("no runtimes/{place} in it"))?;
         ensure!(packed == fs::read(built)?, "runtimes/{place} is not {}", built.display());
+    }
+    for (place, _) in linker_libraries(natives, &unpacked.join("build/native/lib")) {
+        ensure!(place.is_file(), "no {} in it", place.display());
     }
     Ok(unpacked)
 }
@@ -243,6 +268,18 @@ fn use_with_sdk(sdk: &Sdk, place: &Path, name: &str, complete: bool, with_window
     ] {
         if is_wanted && dotnet.is_file() {
             answers(command.arg(&program), name)?;
+            if *dotnet == windows {
+                // A project may still copy the legacy library. Any DLL without our functions stands in for it.
+                let mut compiler = Command::new("x86_64-w64-mingw32-gcc-posix");
+                native::run(compiler.current_dir(place).args([
+                    "-shared",
+                    "-xc",
+                    "/dev/null",
+                    "-o",
+                    "out/RSL.dll",
+                ]))?;
+                answers(&mut command, name)?;
+            }
         } else if is_wanted {
             ensure!(!complete, "{} is missing: {GET_CORE}", dotnet.display());
             println!("skipped: {} is missing: {GET_CORE}", dotnet.display());
