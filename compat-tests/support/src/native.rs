@@ -87,13 +87,11 @@ pub fn library(release: bool) -> Result<PathBuf> {
     if release && RELEASE_IS_BUILT.load(Ordering::Relaxed) {
         return Ok(target().join("release"));
     }
-    let mut cargo = cargo();
-    cargo.args(["build", "--quiet"]);
     if !release && is_workspace_built() {
-        cargo.args(AS_FOR_TESTS).arg("--lib");
-    } else {
-        cargo.args(["--package", "rsl-ffi"]);
+        return Ok(target().join("debug"));
     }
+    let mut cargo = cargo();
+    cargo.args(["build", "--quiet", "--package", "rsl-ffi"]);
     if release {
         cargo.arg("--release");
     }
@@ -112,17 +110,29 @@ pub fn debug_library() -> Result<&'static Path> {
     built.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-/// Set while all tests of the workspace run: cargo has built `rsl` for them, and another build of the package alone would
-/// compile most of it anew, because it asks for other features.
+/// Set while all tests of the workspace run: [`build_workspace`] has run for them. Another build of one package
+/// would compile most of it anew, because it asks for other features, and would wait for the linter's lock.
 pub const RSL_IS_BUILT: &str = "RSL_IS_BUILT";
 
 /// The same for this process.
-pub static WORKSPACE_IS_BUILT: AtomicBool = AtomicBool::new(false);
+static WORKSPACE_IS_BUILT: AtomicBool = AtomicBool::new(false);
 
 /// This process has built the optimised library.
 pub static RELEASE_IS_BUILT: AtomicBool = AtomicBool::new(false);
 
-/// Whether cargo has built all tests of the workspace for this run.
+/// Builds `rsl`, the library and the member of `cargo xtask languages` with the features of the tests.
+///
+/// # Errors
+/// When cargo fails.
+pub fn build_workspace() -> Result<()> {
+    if !is_workspace_built() {
+        run(cargo().args(["build", "--quiet", "--lib", "--bin=rsl", "--example=sums"]).args(TESTED))?;
+        WORKSPACE_IS_BUILT.store(true, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Whether [`build_workspace`] has run, in this process or in the one that started it.
 #[must_use]
 pub fn is_workspace_built() -> bool {
     WORKSPACE_IS_BUILT.load(Ordering::Relaxed) || std::env::var_os(RSL_IS_BUILT).is_some()

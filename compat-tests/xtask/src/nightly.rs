@@ -4,7 +4,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -112,9 +111,8 @@ fn long_tests() -> Result<Outcome> {
     command.args(["--", "--ignored", "--skip", "windows_"]);
     // These are not long. They are ignored only without the legacy source, and cannot run then.
     command.args(["--skip", "legacy_source_"]);
-    let outcome = steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))?;
-    native::WORKSPACE_IS_BUILT.store(outcome.is_ok(), Ordering::Relaxed);
-    Ok(outcome)
+    native::build_workspace()?;
+    steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))
 }
 
 /// The large model checks, which need speed.

@@ -3,7 +3,6 @@
 use std::env;
 use std::ops::Range;
 use std::process::Command;
-use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result};
 use compat_support::{golden, native};
@@ -83,14 +82,24 @@ fn run_tests(steps: &mut Steps) {
     computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
     steps.beside(computing, |steps| {
         check_sources(steps);
-        test_workspace(steps);
-        test_products(steps);
+        let mut programs = Vec::new();
+        steps.run("tests, built", || {
+            programs = test_programs::build()?;
+            Ok(Outcome::check(true))
+        });
+        steps.run("tests in the documentation", || {
+            steps::test_command(cargo().args(["test", "--quiet", "--doc"]).args(native::TESTED))
+        });
+        // From here on no other step needs cargo's lock of `target/debug`.
+        steps.beside(lints(), |steps| {
+            steps.run("tests", || test_programs::run(programs));
+            test_products(steps);
+        });
     });
 }
 
 fn run_rest(steps: &mut Steps) -> Result<()> {
-    // These steps need no program of the tests. They ask for the library with the tests' features, and so share that build.
-    native::WORKSPACE_IS_BUILT.store(true, Ordering::Relaxed);
+    steps.run("library for the manual", || native::build_workspace().map(|()| Outcome::check(true)));
     let mut computing = Vec::new();
     if steps.includes("examples, built") {
         computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
@@ -116,21 +125,6 @@ fn simulations(part: fn(u32) -> Range<u32>) -> impl Iterator<Item = (String, Com
 /// The steps that run none of our code.
 fn check_sources(steps: &mut Steps) {
     steps.run("format", || steps::command(cargo().args(["fmt", "--all", "--check"])));
-    steps.run("lints", || {
-        let clippy = |targets: &[&str]| {
-            let mut command = cargo();
-            command.args(["clippy", "--quiet", "--workspace", "--all-features"]).args(targets);
-            steps::command(command.args(["--", "-D", "warnings"]))
-        };
-        // No selection has both the unit tests and the programs with `test = false`.
-        Ok(clippy(&["--all-targets"])?.and(clippy(&["--test", "*"])?))
-    });
-    for features in ["", "replicated"] {
-        steps.run(&format!("the core with the features [{features}]"), || {
-            let check = ["check", "--quiet", "--package", "rsl-core", "--no-default-features", "--features"];
-            steps::command(cargo().args(check).arg(features))
-        });
-    }
     steps.run("lock files", lock_files);
     steps.run("tidy", || Ok(Outcome::check(tidy::run()?)));
     steps.run("clauses of complete files", || {
@@ -140,12 +134,29 @@ fn check_sources(steps: &mut Steps) {
     steps.run("headers for Windows", windows_headers::check_usual);
 }
 
-fn test_workspace(steps: &mut Steps) {
-    steps.run("tests", test_programs::run);
-    steps.run("tests in the documentation", || {
-        steps::test_command(cargo().args(["test", "--quiet", "--doc"]).args(native::TESTED))
-    });
-    native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
+/// Clippy, and the core without its default features.
+fn lints() -> Vec<(String, Command)> {
+    let mut commands = Vec::new();
+    // No selection has both the unit tests and the programs with `test = false`.
+    for (name, targets) in [("lints", "--all-targets"), ("lints of the slow programs", "--test=*")] {
+        let mut clippy = cargo();
+        clippy.args(["clippy", "--quiet", "--workspace", "--all-features", targets, "--", "-D", "warnings"]);
+        commands.push((name.to_owned(), steps::when_idle(&clippy)));
+    }
+    for features in ["", "replicated"] {
+        let mut check = cargo();
+        check.args([
+            "check",
+            "--quiet",
+            "--package",
+            "rsl-core",
+            "--no-default-features",
+            "--features",
+            features,
+        ]);
+        commands.push((format!("the core with the features [{features}]"), steps::when_idle(&check)));
+    }
+    commands
 }
 
 /// The steps that use `rsl` and the library as the tests have built them.

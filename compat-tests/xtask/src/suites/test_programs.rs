@@ -25,7 +25,7 @@ const LONGEST: [&str; 2] = ["compat-tests/programs", "migration/slow"];
 
 /// A program with tests that cargo has built.
 #[derive(Debug, PartialEq, Eq)]
-struct Program {
+pub(crate) struct Program {
     /// Of the package; its tests look for their files there.
     directory: PathBuf,
     path: PathBuf,
@@ -71,9 +71,8 @@ impl Program {
     }
 }
 
-/// Builds all test programs and runs them.
-pub(crate) fn run() -> Result<Outcome> {
-    let programs = build()?;
+/// Runs what [`build`] has built.
+pub(crate) fn run(programs: Vec<Program>) -> Result<Outcome> {
     let count = programs.len();
     let queue = Mutex::new(programs.into_iter());
     let outcomes: Vec<Result<Outcome>> = thread::scope(|scope| {
@@ -107,8 +106,8 @@ fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<Outcome> {
     }
 }
 
-/// The test programs of the workspace, built.
-fn build() -> Result<Vec<Program>> {
+/// Builds the test programs of the workspace, and the products that they start.
+pub(crate) fn build() -> Result<Vec<Program>> {
     let mut build = workspace_tests();
     build.arg("--no-run");
     build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
@@ -118,6 +117,7 @@ fn build() -> Result<Vec<Program>> {
         String::from_utf8_lossy(&built.stdout).lines().filter_map(Program::from_message).collect();
     ensure!(!programs.is_empty(), "cargo names no test program");
     programs.sort_by_key(|program| (!LONGEST.contains(&program.name().as_str()), program.name()));
+    native::build_workspace()?;
     Ok(programs)
 }
 

@@ -107,14 +107,10 @@ fn build_rust(name: &str, speed: bool) -> Result<PathBuf> {
         native::run(cargo.args(["--release", "--lib", "--package", "rsl-ffi"]))?;
         return Ok(native::target().join("release"));
     }
-    let library = native::library(false)?;
-    if native::is_workspace_built() {
-        cargo.args(native::TESTED);
-    } else {
-        cargo.args(["--package", "rsl-ffi"]);
+    if !native::is_workspace_built() {
+        native::run(cargo.args(["--package", "rsl-ffi"]))?;
     }
-    native::run(&mut cargo)?;
-    Ok(library)
+    native::library(false)
 }
 
 /// The members, optimised for `speed`. Otherwise the C++ one has ASan and UBSan.
