@@ -68,7 +68,7 @@ fn others_may_only_read_the_logs_that_a_restart_needs() {
             running = start(place.path());
         }
         let (directory, log) = running;
-        log.index().serve_older(std::collections::VecDeque::new());
+        log.index().serve_older(std::collections::VecDeque::new(), Decree::ZERO);
         assert_only_readable(&place.path().join("0.log"));
         assert_only_readable(&place.path().join("3.log"));
         fs::remove_file(place.path().join(LOCK_FILE)).unwrap_err();
