@@ -144,8 +144,10 @@ impl Files {
         Ok(sent.or_else(|error| self.end_answer(name, error)))
     }
 
+    /// Does not wait for a file that another program has locked. Each repeated request would block one more
+    /// thread of the learn port, until none is left for a status query.
     pub(super) fn open(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
-        self.directory.disk().open(&self.directory.file(name), OpenMode::Read)
+        self.directory.disk().try_open(&self.directory.file(name), OpenMode::Read)
     }
 
     /// The parts of the logs that a member gets if it asks for the votes from this decree on.
