@@ -69,7 +69,7 @@ pub enum ChangeRefused {
     UnknownRelease(MemberId),
     /// A new member has an IPv6 address while the primary uses only IPv4, or the reverse.
     #[error(
-        "member {0} is at {1}, but the primary listens in the other address family; a set with a legacy member needs IPv4 addresses, and any other can mix both if you set listen to ::"
+        "member {0} is at {1}, but the primary listens in the other address family; give it an address in the family of the other members (see docs/ADMINISTRATION.md#addresses)"
     )]
     OtherFamily(MemberId, IpAddr),
 }
