@@ -101,6 +101,17 @@ static class UpgradeTests
         Equal(earlier.Digest(), later.Digest());
     }
 
+    /// <summary>The digest does not tell null from an empty list.</summary>
+    [Test]
+    static async Task ASavedNullDoesNotBecomeAnEmptyValueList()
+    {
+        Frozen<(int, List<int>?)> earlier = new((1, null));
+        Contains("Item2. Make that ValueList nullable", await Refusal<(int, ValueList<int>)>(earlier));
+        Check(earlier.Into<Exact<(int, ValueList<int>?)>>().Data.Item2 is null);
+        Contains("nullable", await Refusal<List<ValueList<int>>>(new Frozen<List<int[]?>>([null])));
+        Contains("nullable", await Refusal<Dictionary<int, ValueList<int>>>(new Frozen<Dictionary<int, int[]?>>(new() { [1] = null })));
+    }
+
     /// <summary>rsl-core/tests/directories/README.md says how the directories were made.</summary>
     [Test]
     static async Task TheKeptDirectoriesOpenWithBothHelpers()

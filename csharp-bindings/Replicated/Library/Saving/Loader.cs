@@ -64,6 +64,11 @@ internal sealed class Loader : Walk
     internal static object[] PartsOf(object? data, Shape shape) => data is null ? []
         : [data, .. (shape as ObjectShape)?.Fields.Select(one => one.Info.GetValue(data)).OfType<object>() ?? []];
 
+    /// <summary>Reflection would turn null into an empty ValueList, which has the same digest.</summary>
+    internal static object? Checked(object? value, Type declared, string place) => value is null && ValueList.ItemOf(declared) is not null
+        ? throw new JsonException($"The checkpoint has null for {place}. Make that ValueList nullable.")
+        : value;
+
     internal bool Owns(object made) => Array.Exists(own, one => one == made);
 
     /// <summary>Whether a load may go into an object that a constructor has made. It may have put that object into two fields.</summary>

@@ -261,7 +261,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         }
         // Whoever has made a kept object may have put a shared collection into it.
         object? made = isMade && template is { IsOwn: true } && one.Info.GetValue(value) is object own && (!isKept || loader.Owns(own)) ? own : null;
-        object? read = loader.Read(one.Shape, new(made, template));
+        object? read = Loader.Checked(loader.Read(one.Shape, new(made, template)), one.Info.FieldType, one.Name);
         if (one.Shape is LeafShape && !isMade)
         {
             // An immutable set further down may hold this object, and asks for its hash code at once.
