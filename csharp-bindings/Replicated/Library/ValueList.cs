@@ -74,7 +74,26 @@ public sealed class ValueListConverter : JsonConverterFactory
 
     /// <inheritdoc/>
     public override JsonConverter CreateConverter(Type typeToConvert, JsonSerializerOptions options) =>
-        (JsonConverter)Activator.CreateInstance(typeof(Typed<>).MakeGenericType(typeToConvert.GenericTypeArguments))!;
+        typeToConvert == typeof(ValueList<byte>)
+            ? new OfBytes()
+            : (JsonConverter)Activator.CreateInstance(typeof(Typed<>).MakeGenericType(typeToConvert.GenericTypeArguments))!;
+
+    /// <summary>The serializer would write a byte[] as Base64, which no other list reads.</summary>
+    private sealed class OfBytes : JsonConverter<ValueList<byte>>
+    {
+        public override ValueList<byte> Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) =>
+            ValueList.CreateRange(JsonElement.ParseValue(ref reader).EnumerateArray().Select(item => item.GetByte()));
+
+        public override void Write(Utf8JsonWriter writer, ValueList<byte> value, JsonSerializerOptions options)
+        {
+            writer.WriteStartArray();
+            foreach (byte item in value.Items)
+            {
+                writer.WriteNumberValue(item);
+            }
+            writer.WriteEndArray();
+        }
+    }
 
     private sealed class Typed<T> : JsonConverter<ValueList<T>>
     {

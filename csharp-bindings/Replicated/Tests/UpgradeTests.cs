@@ -112,6 +112,14 @@ static class UpgradeTests
         Contains("nullable", await Refusal<Dictionary<int, ValueList<int>>>(new Frozen<Dictionary<int, int[]?>>(new() { [1] = null })));
     }
 
+    [Test]
+    static void AValueListOfBytesIsSavedLikeAnyList()
+    {
+        Exact<ValueList<byte>> earlier = new([1, 255]);
+        Equal(earlier.Data, earlier.Into<Exact<ValueList<byte>>>().Into<Frozen<ValueList<byte>>>().Data);
+        Equal(ValueList.Create(1, 255), earlier.Into<Exact<ValueList<int>>>().Data);
+    }
+
     /// <summary>rsl-core/tests/directories/README.md says how the directories were made.</summary>
     [Test]
     static async Task TheKeptDirectoriesOpenWithBothHelpers()
