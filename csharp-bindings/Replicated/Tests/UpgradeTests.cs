@@ -120,6 +120,14 @@ static class UpgradeTests
         Equal(ValueList.Create(1, 255), earlier.Into<Exact<ValueList<int>>>().Data);
     }
 
+    [Test]
+    static void ARepaidDebtKeepsItsSignAndTheDigestOfAJsonState()
+    {
+        var loaded = new Exact<decimal>(decimal.Add(-5.0m, 5.0m)).Into<Exact<decimal>>();
+        Check(loaded.Data == 0 && decimal.IsNegative(loaded.Data) && loaded.Data.Scale == 1);
+        Equal(new Frozen<decimal>(0.0m).Digest(), loaded.Digest());
+    }
+
     /// <summary>rsl-core/tests/directories/README.md says how the directories were made.</summary>
     [Test]
     static async Task TheKeptDirectoriesOpenWithBothHelpers()

@@ -40,13 +40,31 @@ internal sealed class ExactChars : JsonConverter<char>
         ExactStrings.WriteText(writer, value.ToString());
 }
 
+/// <summary>Keeps the sign of a zero such as -5m + 5m, which decimal.IsNegative shows.</summary>
+internal sealed class ExactDecimals : JsonConverter<decimal>
+{
+    public override decimal Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) => reader.GetDecimal();
+
+    public override void Write(Utf8JsonWriter writer, decimal value, JsonSerializerOptions options)
+    {
+        if (value == 0 && decimal.IsNegative(value))
+        {
+            writer.WriteRawValue(FormattableString.Invariant($"-{decimal.Abs(value)}"));
+            return;
+        }
+        writer.WriteNumberValue(value);
+    }
+}
+
 /// <summary>Keeps a local time, which the serializer would move into the zone of the reader.</summary>
 internal sealed class ExactTimes : JsonConverter<DateTime>
 {
     public override DateTime Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options)
     {
         DateTime time = reader.GetDateTime();
-        return time.Kind == DateTimeKind.Local ? new(reader.GetDateTimeOffset().Ticks, DateTimeKind.Local) : time;
+        long written = time.Kind == DateTimeKind.Local ? reader.GetDateTimeOffset().Ticks : time.Ticks;
+        // An hour occurs twice when summer time ends, and only the parsed value knows which one it is in.
+        return time.Ticks == written ? time : new(written, DateTimeKind.Local);
     }
 
     public override void Write(Utf8JsonWriter writer, DateTime value, JsonSerializerOptions options) => writer.WriteStringValue(value);

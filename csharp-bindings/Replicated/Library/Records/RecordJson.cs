@@ -30,7 +30,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
             TypeInfoResolver = this,
             NumberHandling = JsonNumberHandling.AllowNamedFloatingPointLiterals,
             MaxDepth = 256,
-            Converters = { new JsonStringEnumConverter(), new ExactStrings(), new ExactChars(), new ExactTimes() },
+            Converters = { new JsonStringEnumConverter(), new ExactStrings(), new ExactChars(), new ExactDecimals(), new ExactTimes() },
         };
         strict.MakeReadOnly();
     }
