@@ -2,16 +2,19 @@
 //! remove one.
 
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use rsl_core::net::learn::{LearnSource, Segment};
 use rsl_core::replica::{
     ByteSize, Config, Cookie, Execution, Grouping, NativeThreads, Replica, Setup, StateMachine, StateReader,
     StopReason,
 };
-use rsl_core::types::{MemberSet, Node, ProtocolVersion};
+use rsl_core::storage::{Disk as _, OsDisk};
+use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::wire::{Header, Message};
 use test_support::until;
 
 /// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, and every documented one of `f5f82e9`, generated from their `pub` items
@@ -195,4 +198,27 @@ fn an_earlier_service_runs() {
     until(|| counter.0.load(Ordering::Relaxed) == 4);
     replica.unload();
     assert_eq!(replica.wait(), Some(StopReason::Unloaded));
+}
+
+struct OneLog(tempfile::NamedTempFile);
+
+impl LearnSource for OneLog {
+    fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+        None
+    }
+
+    fn each_of_votes(&self, _: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
+        let file = OsDisk.open_to_send(self.0.path()).unwrap();
+        Box::new(std::iter::once(Segment { file, offset: 4, length: 5 }))
+    }
+}
+
+#[test]
+fn an_earlier_source_sends_its_votes() {
+    let mut log = tempfile::NamedTempFile::new().unwrap();
+    log.write_all(b"the votes").unwrap();
+    let header = Header::new(ProtocolVersion::V6, MemberId::EMPTY, Decree(1), 1, Ballot::EMPTY);
+    let mut sent = Vec::<u8>::new();
+    OneLog(log).answer_fetch(&Message::FetchVotes(header), &mut sent).unwrap();
+    assert_eq!(sent, b"votes");
 }

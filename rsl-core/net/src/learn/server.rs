@@ -89,20 +89,25 @@ pub trait LearnSource: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Like [`votes`](Self::votes), for a source that opens each file only when the iterator reaches it.
+    fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
+        Box::new(self.votes(decree).into_iter())
+    }
+
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, _decree: Decree) -> Option<Segment> {
         None
     }
 
     /// Writes the answer to a FetchVotes or a FetchCheckpoint. By default, that is the unverified bytes of
-    /// [`votes`](Self::votes) or [`checkpoint`](Self::checkpoint).
+    /// [`each_of_votes`](Self::each_of_votes) or [`checkpoint`](Self::checkpoint).
     ///
     /// # Errors
     /// When the connection fails, or the answer cannot be completed.
     fn answer_fetch(&self, request: &Message, into: &mut dyn io::Write) -> io::Result<()> {
-        let segments = match request {
-            Message::FetchVotes(header) => self.votes(header.decree),
-            _ => Vec::from_iter(self.checkpoint(request.header().decree)),
+        let segments: Box<dyn Iterator<Item = Segment>> = match request {
+            Message::FetchVotes(header) => self.each_of_votes(header.decree),
+            _ => Box::new(self.checkpoint(request.header().decree).into_iter()),
         };
         for Segment { mut file, offset, length } in segments {
             file.seek(SeekFrom::Start(offset))?;
