@@ -4,11 +4,11 @@
 
 use std::fs;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use rsl_core::replicated::{Application, StateDigest, StoreResult};
+use rsl_core::replicated::{Application, StateDigest, StoreResult, restore_backup};
 use rsl_core::storage::{CheckpointReader, Listing, OsDisk};
 use rsl_core::testing::TestSet;
 
@@ -109,5 +109,25 @@ fn an_unchecked_backup_is_marked_and_replaces_nothing() {
         let (code, said) = rsl(&backup);
         assert!(code == Some(1) && said.contains("replaces no file"), "{said}");
         assert_eq!(fs::read_to_string(&file).unwrap(), "an earlier backup");
+    });
+}
+
+/// [XFER-57]
+#[test]
+fn a_kept_unchecked_backup_has_its_mark_and_its_state() {
+    block_on(async {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/unchecked.backup");
+        let verified = json(&["verify", text(&file)]);
+        assert!(verified["ok"] == true && verified["unchecked"] == true, "{verified}");
+
+        let mut set = TestSet::start(1, Sum::default).await;
+        let members = set.member(set.leader().await).members();
+        set.stop(0).await;
+        let directory = set.directory(0).join("log");
+        fs::remove_dir_all(&directory).unwrap();
+        restore_backup(&file, &directory, members[0].id(), &members).unwrap();
+        set.restart(0).await;
+        set.leader().await;
+        assert_eq!(set.same_state(|sum| sum.total).await, 5);
     });
 }
