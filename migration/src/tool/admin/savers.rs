@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::Request;
+use rsl_core::wire::Checked;
+use rsl_core::wire::admin::{Findings, Request};
 
 use super::contact::Contact;
 use super::set::{Set, Step};
@@ -118,7 +119,27 @@ pub(super) fn must_not_save(member: &Contact) -> bool {
 
 /// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
 pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
-    choose_saver(set, primary, &[], READY_TIMEOUT)
+    let is_worth_waiting = |member: &Contact| {
+        !member.leads()
+            && member.takes_commands().is_ok()
+            && (member.said.unready.is_empty() || member.findings().is_ok_and(|found| awaits_digest(&found)))
+    };
+    let chosen = choose_saver(set, primary, &[], READY_TIMEOUT);
+    // After a start, a slow digest keeps a sound member unready for longer than an election does [V7-58].
+    if chosen.is_err() && set.timeout > READY_TIMEOUT && set.survey().values().flatten().any(is_worth_waiting)
+    {
+        let rest = set.timeout.saturating_sub(READY_TIMEOUT);
+        return choose_saver(set, primary, &[], rest);
+    }
+    chosen
+}
+
+/// Whether a member lacks an agreed digest, and knows of nothing that would keep it from matching one.
+fn awaits_digest(findings: &Findings) -> bool {
+    let Some(report) = &findings.service else { return false };
+    report.checked == Some(Checked::Unchecked)
+        && report.failed_digest.is_none()
+        && findings.differences.is_empty()
 }
 
 /// Like [`saver`], among the members that were not `asked` before. Waits for one up to `limit`.
@@ -155,6 +176,25 @@ fn choose_saver(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// [V7-58]
+    #[test]
+    fn only_a_member_that_may_still_match_a_digest_is_waited_for() {
+        for (checked, failure, differences, expected) in [
+            (Some(Checked::Unchecked), None, "", true),
+            (Some(Checked::Unchecked), Some("no such column"), "", false),
+            (Some(Checked::Unchecked), None, "no majority shows which are right", false),
+            (Some(Checked::Contradicted), None, "", false),
+            (None, None, "", false),
+        ] {
+            let mut findings = Findings::default();
+            let report = findings.service.get_or_insert_default();
+            report.checked = checked;
+            report.failed_digest = failure.map(Into::into);
+            findings.differences.push_str(differences);
+            assert_eq!(awaits_digest(&findings), expected, "{findings:?}");
+        }
+    }
 
     /// [XFER-57]
     #[test]
