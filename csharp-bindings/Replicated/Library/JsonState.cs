@@ -50,6 +50,7 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHe
         {
             refusals.AddRange(TypeCheck.Refusals(GetType(), typeof(TData)));
             refusals.AddRange(ObjectCheck.Refusals(GetType(), Data, ObjectCheck.Factory(Data)()));
+            refusals.AddRange(ObjectCheck.Holders(this, Data));
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {

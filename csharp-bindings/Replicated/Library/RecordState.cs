@@ -9,7 +9,7 @@ namespace Rsl;
 /// <summary>The base class that gives a state Save, Load and a digest. Commands have enums by name.</summary>
 /// <remarks>
 /// The data is a value, a collection of values, or a class with values and get-only collections of values.
-/// Values are numbers, texts, times, enums, tuples, immutable records and <see cref="ValueList{T}"/>. A
+/// Values are numbers, texts, times, enums, immutable records and <see cref="ValueList{T}"/>. A
 /// member refuses to start with anything else, and names the field and the cure. docs/TYPES.md has the list.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
@@ -20,6 +20,7 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
 
     /// <summary>Makes the data that a load fills. It is null until the types have passed the check.</summary>
     private Func<object?>? newData;
+    private MissingFields? missing;
 
     /// <summary>The data. Only Apply and Advance may change it, and a load replaces it.</summary>
     public TData Data { get; protected set; } = new();
@@ -36,15 +37,15 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
     }
 
     /// <inheritdoc cref="IReplicatedState.Load"/>
-    /// <exception cref="InvalidDataException">A saved value has no field in this build.</exception>
-    /// <exception cref="JsonException">A value is missing, or does not fit its field.</exception>
+    /// <exception cref="InvalidDataException">A saved value has no field, or a new field no value.</exception>
+    /// <exception cref="JsonException">A value does not fit its field.</exception>
     public void Load(Stream stream)
     {
         ArgumentNullException.ThrowIfNull(stream);
         Data = (TData)(stream.ReadByte() switch
         {
             < 0 => throw new JsonException("The checkpoint is empty."),
-            RecordJson.Mark => Json.Read(stream, NewData()),
+            RecordJson.Mark => Json.Read(stream, NewData(), missing!),
             int first => ReadJsonState(new(stream, (byte)first)),
         })!;
     }
@@ -70,13 +71,15 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
     /// <summary>A command can assign other data, so each save checks the objects again.</summary>
     private void Check(object? data) => Refuse(ObjectCheck.Refusals(GetType(), data, NewData()));
 
-    /// <summary>A member calls this before any command, while Data has the factory's comparer.</summary>
+    /// <summary>A member calls this before any command, while Data is as the factory made it.</summary>
     private object? NewData()
     {
         if (newData is null)
         {
             Refuse(TypeCheck.Refusals(GetType(), typeof(TData)));
             Json.CheckNames();
+            Refuse(ObjectCheck.Holders(this, Data));
+            missing = new(Json, Data);
             newData = ObjectCheck.Factory(Data);
         }
         return newData();
@@ -86,7 +89,7 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
     {
         Shape shape = Shape.Of(typeof(TData));
         object? made = NewData();
-        object? data = Loader.Load(tokens, shape, made, Loader.PartsOf(made, shape), UnknownValues.Refuse);
+        object? data = Loader.Load(tokens, shape, made, Loader.PartsOf(made, shape), UnknownValues.Refuse, missing!.Fill);
         Check(data);
         return data;
     }

@@ -82,7 +82,8 @@ public sealed class ValueListConverter : JsonConverterFactory
     private sealed class OfBytes : JsonConverter<ValueList<byte>>
     {
         public override ValueList<byte> Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) =>
-            ValueList.CreateRange(JsonElement.ParseValue(ref reader).EnumerateArray().Select(item => item.GetByte()));
+            ValueList.CreateRange(JsonElement.ParseValue(ref reader).EnumerateArray()
+                .Select(item => item.TryGetByte(out byte value) ? value : throw new JsonException()));
 
         public override void Write(Utf8JsonWriter writer, ValueList<byte> value, JsonSerializerOptions options)
         {

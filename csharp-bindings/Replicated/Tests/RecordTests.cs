@@ -70,12 +70,30 @@ static class RecordTests
             "Replaced is a collection", "Nested holds the collection List", "Tags holds the collection TagSet", "Bytes holds bytes",
             "Anything holds the type Object", "Chain.Next lets Link contain itself", "Chain.Items holds the collection ImmutableArray",
             "Open holds the type Unsealed", "Command can hold a variant without a name", "Converted has [JsonConverter]",
-            "Hooked holds the type Listener, which has");
+            "Hooked holds the type Listener, which has", "Routes holds a tuple with names");
         await AreNamed<Exact<WrongObjects>, Frozen<WrongObjects>>(
             "Second is null, shared", "Static is null, shared", "Derived is null, shared", "Ranked has a comparer", "ByReference has a comparer");
         string refusal = (await Fails(Failure.Failed, () => TestSet.StartAsync<Beside>(1, Log.Quiet()))).Message;
         Contains("Beside.Meter is beside Data", refusal);
         Equal(2, refusal.Split("is beside Data").Length);
+    }
+
+    [Test]
+    static async Task TupleNamesAreFoundInBaseTypesAndRecords()
+    {
+        Contains("Flights.Data holds a tuple with names", await Refusal<Flights>());
+        Contains("Data.Legs holds a tuple with names", await Refusal<Exact<List<Trip>>>());
+    }
+
+    [Test]
+    static async Task NoFieldHoldsOnToTheDataThatALoadReplaces()
+    {
+        Contains("Lazily.Add is a delegate", await Refusal<Lazily>());
+        string refusal = await Refusal<Bound>();
+        Contains("Bound.Add holds on", refusal);
+        Contains("Bound.Count holds on", refusal);
+        Contains("Bound.Names holds on", refusal);
+        Equal(4, refusal.Split("holds on").Length);
     }
 
     [Test]
@@ -104,6 +122,9 @@ static class RecordTests
         }
         Equal(fields.Length, warnings.Length);
     }
+
+    static async Task<string> Refusal<TState>()
+        where TState : class, IReplicatedState, new() => (await Fails(Failure.Failed, () => TestSet.StartAsync<TState>(1, Log.Quiet()))).Message;
 
     static T Pick<T>(this Random random, params T[] values) => values[random.Next(values.Length)];
 
@@ -259,6 +280,8 @@ static class RecordTests
         public Rights Converted { get; set; }
 
         public Listener? Hooked { get; set; }
+
+        public Dictionary<(int From, int To), int> Routes { get; } = [];
     }
 
     sealed class WrongObjects
@@ -282,6 +305,45 @@ static class RecordTests
         public SortedSet<int> Ranked { get; }
 
         public HashSet<string> ByReference { get; } = new(ReferenceEqualityComparer.Instance);
+    }
+
+    class Routes : Exact<List<(int From, int To)>>;
+
+    sealed class Flights : Routes;
+
+    sealed record Trip(ValueList<(int From, int To)> Legs);
+
+    sealed class Lazily : Exact<List<int>>
+    {
+        public Action<int> Add => field ??= Data.Add;
+    }
+
+    sealed class Bound : Exact<Ledger>
+    {
+        public Bound()
+        {
+            Ledger data = Data;
+            Add = Data.Entries.Add;
+            Count = () => data.Entries.Count;
+            Names = Data.Accounts.Keys;
+            Cleared += Clear;
+        }
+
+        [field: JsonIgnore]
+        public event Action Cleared;
+
+        [JsonIgnore]
+        public Action<Ledger.Entry> Add { get; }
+
+        [JsonIgnore]
+        public Func<int> Count { get; }
+
+        [JsonIgnore]
+        public IEnumerable<string> Names { get; }
+
+        public void Raise() => Cleared();
+
+        void Clear() => Data.Entries.Clear();
     }
 
     sealed class Beside : Exact<long>

@@ -72,13 +72,35 @@ static class UpgradeTests
     [Test]
     static async Task ANewFieldNeedsAStatedValue()
     {
-        Exact<List<NameOnly>> earlier = new([new("a")]);
-        Equal(new("a"), earlier.Into<Exact<List<WithDefaults>>>().Data[0]);
-        Equal(new() { Name = "a" }, earlier.Into<Exact<List<WithInitializer>>>().Data[0]);
-        Equal(earlier.Digest(), earlier.Into<Exact<List<Renamed>>>().Digest());
-        Equal(5, new Exact<ValueTuple>().Into<Exact<Fee>>().Data.Amount);
-        Contains("Credit", await Refusal<List<Account>>(earlier));
-        Contains("Limit", await Refusal<List<WithBoth>>(earlier));
+        foreach (IDigestState earlier in new IDigestState[] { new Exact<List<NameOnly>>([new("a")]), new Frozen<List<NameOnly>>([new("a")]) })
+        {
+            var saved = (IReplicatedState)earlier;
+            Equal(new("a"), saved.Into<Exact<List<WithDefaults>>>().Data[0]);
+            Equal(new("a"), saved.Into<Exact<List<Limited>>>().Data[0]);
+            Equal(new() { Name = "a" }, saved.Into<Exact<List<WithInitializer>>>().Data[0]);
+            Equal(earlier.Digest(), saved.Into<Exact<List<Renamed>>>().Digest());
+            Contains("Account.Credit, and this build states no value", await Refusal<List<Account>>(saved));
+            Contains("WithBoth.Limit", await Refusal<List<WithBoth>>(saved));
+            Contains("Titled.Title, and its initializer", await Refusal<List<Titled>>(saved));
+            Contains("Guarded.Limit, and its constructor refuses", await Refusal<List<Guarded>>(saved));
+        }
+        Contains("Name, and it is required", await Refusal<List<WithInitializer>>(new Exact<List<ValueTuple>>([default])));
+        Equal(null, new Exact<List<Titled>>([new("a") { Title = null }]).Into<Exact<List<Titled>>>().Data[0].Title);
+        Contains("Sparse.Limit, and release 1.1.0", await Refusal<List<Sparse>>(new Frozen<List<NameOnly>>([new("a")])));
+    }
+
+    [Test]
+    static async Task ANewFieldOfTheDataHasTheValueOfANewState()
+    {
+        foreach (IReplicatedState earlier in new IReplicatedState[] { new Exact<ValueTuple>(), new Frozen<ValueTuple>() })
+        {
+            Equal(5, earlier.Into<Exact<Fee>>().Data.Amount);
+            Equal($"{new Ledger()}", $"{earlier.Into<Exact<Ledger>>().Data}");
+            Contains("Fee.Amount, and a new state", (await Throws<InvalidDataException>(() => Task.Run(earlier.Into<HighFee>))).Message);
+            Contains("Ledger.Entries, and a new state", (await Throws<InvalidDataException>(() => Task.Run(earlier.Into<Prepaid>))).Message);
+            Contains("Limited.Limit, and a new state", await Refusal<Limited>(earlier));
+        }
+        Equal(5, new Exact<Fee>().Into<HighFee>().Data.Amount);
     }
 
     [Test]
@@ -113,8 +135,19 @@ static class UpgradeTests
     }
 
     [Test]
-    static void AValueListOfBytesIsSavedLikeAnyList()
+    static async Task ASavedNullDoesNotBecomeAnEmptyStruct()
     {
+        Frozen<List<NameOnly?>> earlier = new([null]);
+        Contains("Make that Limited nullable", await Refusal<List<Limited>>(earlier));
+        Equal(null, earlier.Into<Exact<List<Limited?>>>().Data[0]);
+        Equal(default, earlier.Into<Frozen<List<Limited>>>().Data[0]);
+    }
+
+    [Test]
+    static async Task AValueListOfBytesIsSavedLikeAnyList()
+    {
+        Contains("does not fit", await Refusal<ValueList<byte>>(new Exact<ValueList<int>>([256])));
+        Contains("does not fit", await Refusal<ValueList<byte>>(new Exact<ValueList<byte>?>()));
         Exact<ValueList<byte>> earlier = new([1, 255]);
         Equal(earlier.Data, earlier.Into<Exact<ValueList<byte>>>().Into<Frozen<ValueList<byte>>>().Data);
         Equal(ValueList.Create(1, 255), earlier.Into<Exact<ValueList<int>>>().Data);
@@ -212,6 +245,24 @@ static class UpgradeTests
     {
         public int Limit { get; init; } = Name.Length;
     }
+
+    sealed record Titled(string Name, string? Title = null)
+    {
+        public string? Title { get; init; } = Title ?? Name;
+    }
+
+    sealed record Guarded(string Name, int Limit = 0)
+    {
+        public int Limit { get; } = Limit > 0 ? Limit : throw new ArgumentOutOfRangeException(nameof(Limit));
+    }
+
+    sealed record Sparse(string Name, [property: JsonIgnore(Condition = JsonIgnoreCondition.WhenWritingDefault)] int Limit = 7);
+
+    record struct Limited(string? Name = null, int Limit = 7);
+
+    sealed class HighFee() : Exact<Fee>(new() { Amount = 9 });
+
+    sealed class Prepaid() : Exact<Ledger>(new() { Entries = { new Ledger.Paid("a") } });
 
     sealed class Fee
     {

@@ -48,6 +48,21 @@ internal static class ObjectCheck
         return refusals;
     }
 
+    /// <summary>Names each field beside the data that would still lead to the old data after a load.</summary>
+    internal static List<string> Holders(object state, object? data)
+    {
+        object[] replaced = data is null or ValueType ? []
+            : [data, .. Loader.PartsOf(data, Shape.Of(data.GetType())).Where(part => Table.Of(part.GetType()) is not null)];
+        bool IsReplaced(object? value) => Array.Exists(replaced, one => one == value);
+        // A closure or a view has it in a field.
+        bool Holds(object? value) => value is Delegate calls
+            ? calls.GetInvocationList().Any(call => Holds(call.Target))
+            : value is not null && value != state
+                && (IsReplaced(value) || TypeCheck.AllFields(value.GetType()).Any(field => IsReplaced(field.GetValue(value))));
+        return [.. TypeCheck.FieldsBeside(state.GetType()).Where(field => Holds(field.GetValue(state))).Select(field =>
+            $"{TypeCheck.NameOf(state.GetType())}.{Shape.NameOf(field)} holds on to data that a load replaces. Use a method that reads Data each time.")];
+    }
+
     private static string? Flaw(CollectionShape shape, object? own, object? made, HashSet<object> seen)
     {
         if (own?.GetType() != shape.Type || made?.GetType() != shape.Type || !seen.Add(own) || !seen.Add(made))
@@ -55,7 +70,7 @@ internal static class ObjectCheck
             return "is null, shared, or of a derived class. Initialize it with a new collection of its declared type";
         }
         object? comparer = shape.ComparerOf(own);
-        if (comparer is ReferenceEqualityComparer || (comparer is not StringComparer && HasFields(comparer?.GetType())))
+        if (comparer is ReferenceEqualityComparer || (comparer is not StringComparer && TypeCheck.AllFields(comparer?.GetType()).Any()))
         {
             return "has a comparer that may depend on more than the items. Use a StringComparer, or a class without fields";
         }
@@ -63,7 +78,4 @@ internal static class ObjectCheck
         bool isKept = comparer is StringComparer ? comparer.Equals(loaded) : comparer?.GetType() == loaded?.GetType();
         return isKept ? null : "has another comparer than a load would give it. Set the comparer only in its initializer";
     }
-
-    private static bool HasFields(Type? type) =>
-        type is not null && (type.GetFields(Shape.Declared).Length > 0 || HasFields(type.BaseType));
 }

@@ -2,8 +2,8 @@
 //
 // The serializer sees fields only. A constructor or an accessor could change a saved value, or refuse it.
 
+using System.Collections.Concurrent;
 using System.Reflection;
-using System.Runtime.CompilerServices;
 using System.Text.Json;
 using System.Text.Json.Serialization;
 using System.Text.Json.Serialization.Metadata;
@@ -16,6 +16,11 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     /// <summary>Begins each checkpoint. JsonState never writes it, and reads it as white space.</summary>
     internal const byte Mark = (byte)'\n';
 
+    /// <summary>Of the load on this thread. The serializer passes no context to a contract.</summary>
+    [ThreadStatic]
+    private static MissingFields? missing;
+
+    private readonly ConcurrentDictionary<ObjectShape, StatedValues> stated = [];
     private readonly DefaultJsonTypeInfoResolver usual = new();
     private readonly JsonSerializerOptions strict;
     private readonly Type data;
@@ -50,7 +55,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         }
         else
         {
-            AddFields(contract, shape.Fields);
+            AddFields(contract, shape);
             AddOtherNames(contract);
         }
         return contract;
@@ -62,11 +67,15 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     /// <summary>Throws if the serializer cannot tell two names apart.</summary>
     internal void CheckNames() => _ = Contract;
 
+    internal StatedValues StatedBy(ObjectShape shape) =>
+        stated.GetOrAdd(shape, static (one, data) => new(one, one.Type == data), data);
+
     internal void Write(object? value, Stream stream) => JsonSerializer.Serialize(stream, value, Contract);
 
     /// <summary>Returns the data. If that is a collection, it is the new one with the saved items.</summary>
-    internal object? Read(Stream stream, object? fresh)
+    internal object? Read(Stream stream, object? fresh, MissingFields missingFields)
     {
+        missing = missingFields;
         try
         {
             object? saved = JsonSerializer.Deserialize(stream, Contract);
@@ -77,8 +86,12 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         {
             throw new JsonException(
                 $"The checkpoint does not fit this build at {error.Path ?? "$"}: {error.Message} "
-                + "Keep the earlier type of a field, and make a new field a parameter with a default value.",
+                + "Keep the earlier type of a field.",
                 error);
+        }
+        finally
+        {
+            missing = null;
         }
     }
 
@@ -110,7 +123,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         contract.Properties.Add(rest);
     }
 
-    private static JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field)
+    private static JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field, Action onRead)
     {
         Table? table = Table.Of(field.Info.FieldType);
         JsonPropertyInfo property = contract.CreateJsonPropertyInfo(table?.SavedAs ?? field.Info.FieldType, field.Name);
@@ -118,50 +131,29 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         property.Set = table is null
             ? field.Info.SetValue
             : (owner, saved) => table.Refill(field.Name, field.Info.GetValue(owner)!, saved);
+        property.Set += (_, _) => onRead();
         return property;
     }
 
-    /// <summary>The different default values of the parameters that have the field's name and type.</summary>
-    private static object?[] DefaultsOf(FieldInfo field, ParameterInfo[] parameters)
+    private void AddFields(JsonTypeInfo contract, ObjectShape shape)
     {
-        Type plain = Nullable.GetUnderlyingType(field.FieldType) ?? field.FieldType;
-        IEnumerable<object?> values = parameters
-            .Where(one => one.HasDefaultValue && one.Name == Shape.NameOf(field) && one.ParameterType == field.FieldType)
-            .Select(one => one.DefaultValue);
-        // Reflection gives the default of a nullable enum as a number.
-        return [.. values.Select(value => plain.IsEnum && value is not null ? Enum.ToObject(plain, value) : value).Distinct()];
-    }
-
-    /// <summary>A checkpoint may lack a field only if the program states its value.</summary>
-    private void AddFields(JsonTypeInfo contract, Field[] fields)
-    {
-        Type type = contract.Type;
-        // The parameter of a record's own type is that of its copy constructor.
-        ParameterInfo[] parameters =
-            [.. type.GetConstructors(Shape.Declared).SelectMany(one => one.GetParameters()).Where(one => one.ParameterType != type)];
-        bool runsInitializers = type == data || parameters.Length == 0;
-        List<(FieldInfo Field, object? Value)> defaults = [];
-        foreach (Field field in fields)
+        // No type contains itself, so a thread reads only one of its objects at a time.
+        ThreadLocal<bool[]> isRead = new(() => new bool[shape.Fields.Length]);
+        foreach ((int at, Field field) in shape.Fields.Index())
         {
-            JsonPropertyInfo property = PropertyOf(contract, field);
-            if (!runsInitializers && DefaultsOf(field.Info, parameters) is [var value])
-            {
-                defaults.Add((field.Info, value));
-            }
-            else
-            {
-                property.IsRequired = !runsInitializers || field.IsRequired;
-            }
-            contract.Properties.Add(property);
+            contract.Properties.Add(PropertyOf(contract, field, () => isRead.Value![at] = true));
         }
-        contract.CreateObject = () =>
+        contract.CreateObject = StatedBy(shape).New;
+        contract.OnDeserializing = _ => Array.Clear(isRead.Value!);
+        contract.OnDeserialized = loaded =>
         {
-            object made = runsInitializers ? Activator.CreateInstance(type, nonPublic: true)! : RuntimeHelpers.GetUninitializedObject(type);
-            foreach ((FieldInfo field, object? value) in defaults)
+            for (int at = 0; at < shape.Fields.Length; at++)
             {
-                field.SetValue(made, value);
+                if (!isRead.Value![at])
+                {
+                    missing!.Check(shape, loaded, shape.Fields[at]);
+                }
             }
-            return made;
         };
     }
 }

@@ -5,6 +5,7 @@
 
 using System.Collections;
 using System.Reflection;
+using System.Runtime.CompilerServices;
 using System.Text.Json.Serialization;
 using Microsoft.Extensions.Logging;
 using Rsl.Saving;
@@ -35,6 +36,7 @@ internal sealed class TypeCheck
     {
         TypeCheck check = new();
         check.Data($"{NameOf(state)}.Data", data);
+        check.TupleNames($"{NameOf(state)}.Data", state);
         foreach ((string name, FieldInfo field, _) in Shape.FieldsOf(state))
         {
             bool isOfHelper = field.DeclaringType!.Assembly == typeof(TypeCheck).Assembly;
@@ -45,8 +47,19 @@ internal sealed class TypeCheck
                     + "If it depends neither on Data nor on a command, make it a field with [JsonIgnore]");
             }
         }
+        foreach (FieldInfo field in FieldsBeside(state).Where(one => one.FieldType.IsAssignableTo(typeof(Delegate)) && !Shape.IsIgnored(one)))
+        {
+            check.Refuse($"{NameOf(state)}.{Shape.NameOf(field)}", "is a delegate, which can hold data that is not saved. Use a method. "
+                + "If it only tells other code of a change, make it a field with [JsonIgnore], or an event with [field: JsonIgnore]");
+        }
         return check.refusals;
     }
+
+    internal static IEnumerable<FieldInfo> AllFields(Type? type) =>
+        type is null ? [] : type.GetFields(Shape.Declared).Concat(AllFields(type.BaseType));
+
+    internal static IEnumerable<FieldInfo> FieldsBeside(Type state) =>
+        AllFields(state).Where(field => field.DeclaringType!.Assembly != typeof(TypeCheck).Assembly);
 
     internal static string NameOf(Type type) => type.Name.Split('`')[0];
 
@@ -63,6 +76,16 @@ internal sealed class TypeCheck
     private static bool IsEnumerable(Type type) => type.IsAssignableTo(typeof(IEnumerable));
 
     private void Refuse(string path, string why) => refusals.Add($"{path} {why}.");
+
+    /// <summary>The compiler keeps such names on a field, or on a class whose base type has the tuple.</summary>
+    private void TupleNames(string path, MemberInfo member)
+    {
+        if (member.IsDefined(typeof(TupleElementNamesAttribute), inherit: true))
+        {
+            Refuse(path, "holds a tuple with names, which are not saved, so another order would swap its values. "
+                + "Use a record struct. If checkpoints have the tuple already, only remove its names");
+        }
+    }
 
     private void Data(string path, Type type)
     {
@@ -106,7 +129,7 @@ internal sealed class TypeCheck
         else if (IsEnumerable(type))
         {
             Refuse(path, $"holds the collection {NameOf(type)}, which is no value. Use a ValueList, "
-                + "or a get-only List, HashSet or Dictionary in the data itself, whose key may be a tuple");
+                + "or a get-only List, HashSet or Dictionary in the data itself, whose key may be a record");
             Items(path, type);
         }
         else if (Shape.IsOfPlatform(type) || type.IsInterface || type.IsPointer)
@@ -171,18 +194,17 @@ internal sealed class TypeCheck
             Refuse(path, $"holds the type {NameOf(type)}, which has a converter or a callback for JSON. Remove that");
         }
         Dictionary<FieldInfo, MemberInfo> saved = Shape.FieldsOf(type).ToDictionary(one => one.Field, one => one.Owner);
-        for (Type? owner = type; owner is not null; owner = owner.BaseType)
+        TupleNames(path, type);
+        foreach (FieldInfo field in AllFields(type))
         {
-            foreach (FieldInfo field in owner.GetFields(Shape.Declared))
-            {
-                Field($"{path}.{Shape.NameOf(field)}", field, saved.GetValueOrDefault(field), isData);
-            }
+            Field($"{path}.{Shape.NameOf(field)}", field, saved.GetValueOrDefault(field), isData);
         }
     }
 
     /// <summary>The member has the attributes of the field. It is null if the field is not saved.</summary>
     private void Field(string path, FieldInfo field, MemberInfo? member, bool isOfData)
     {
+        TupleNames(path, field);
         if (member is null)
         {
             Refuse(path, "is not saved, so a load would reset it. Save it as a value, or compute it where it is used");

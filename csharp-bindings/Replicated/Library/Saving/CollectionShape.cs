@@ -230,7 +230,7 @@ internal sealed class CollectionShape : Shape
                 object pair = Activator.CreateInstance(item)!;
                 key.Info.SetValue(pair, (key.Shape as LeafShape ?? throw new JsonException($"The checkpoint has texts as the keys of {Type}.")).ReadName(tokens));
                 tokens.Next();
-                mapped.Info.SetValue(pair, Loader.Checked(loader.Read(mapped.Shape), mapped.Info.FieldType, "a value of a dictionary"));
+                mapped.Info.SetValue(pair, loader.Checked(loader.Read(mapped.Shape), mapped.Info.FieldType, "a value of a dictionary"));
                 items.Add(pair);
             }
             return items;
@@ -238,7 +238,7 @@ internal sealed class CollectionShape : Shape
         tokens.Expect(JsonTokenType.StartArray, Type);
         while (tokens.Next() != JsonTokenType.EndArray)
         {
-            items.Add(Loader.Checked(loader.Read(Item), item, "an item of a collection"));
+            items.Add(loader.Checked(loader.Read(Item), item, "an item of a collection"));
         }
         return items;
     }

@@ -38,6 +38,9 @@ internal sealed class Loader : Walk
 
     internal Tokens Tokens { get; private set; }
 
+    /// <summary>Sets the fields of an object that the checkpoint lacks. It is null for a JsonState.</summary>
+    internal Action<ObjectShape, object, Field[]>? FillMissing { get; private init; }
+
     internal bool IsExtended { get; }
 
     /// <summary>The save has made sure that no other object passes for a static instance.</summary>
@@ -50,9 +53,11 @@ internal sealed class Loader : Walk
     /// <param name="made">The data that the factory has made.</param>
     /// <param name="own">See <see cref="PartsOf"/>.</param>
     /// <param name="onUnknown">Gets each saved name that has no field and is not listed as removed.</param>
-    internal static object? Load(Tokens tokens, Shape shape, object? made, object[] own, Action<string> onUnknown)
+    /// <param name="fillMissing">See <see cref="FillMissing"/>.</param>
+    internal static object? Load(
+        Tokens tokens, Shape shape, object? made, object[] own, Action<string> onUnknown, Action<ObjectShape, object, Field[]>? fillMissing = null)
     {
-        Loader loader = new(tokens, own, onUnknown);
+        Loader loader = new(tokens, own, onUnknown) { FillMissing = fillMissing };
         loader.Tokens.Next();
         Template? template = made is not null && shape.For(made) is CollectionShape items ? new(items, items.ComparerOf(made), IsOwn: true) : null;
         object? data = loader.Read(shape, new(template is null || loader.Owns(made!) ? made : null, template));
@@ -64,10 +69,15 @@ internal sealed class Loader : Walk
     internal static object[] PartsOf(object? data, Shape shape) => data is null ? []
         : [data, .. (shape as ObjectShape)?.Fields.Select(one => one.Info.GetValue(data)).OfType<object>() ?? []];
 
-    /// <summary>Reflection would turn null into an empty ValueList, which has the same digest.</summary>
-    internal static object? Checked(object? value, Type declared, string place) => value is null && ValueList.ItemOf(declared) is not null
-        ? throw new JsonException($"The checkpoint has null for {place}. Make that ValueList nullable.")
-        : value;
+    /// <summary>Reflection would turn null into an empty struct, which has the same digest.</summary>
+    internal object? Checked(object? value, Type declared, string place)
+    {
+        bool losesNull = value is null && declared.IsValueType && Nullable.GetUnderlyingType(declared) is null;
+        // JsonState keeps its behaviour for the structs that earlier releases could load.
+        return losesNull && (FillMissing is not null || ValueList.ItemOf(declared) is not null)
+            ? throw new JsonException($"The checkpoint has null for {place}. Make that {Records.TypeCheck.NameOf(declared)} nullable.")
+            : value;
+    }
 
     internal bool Owns(object made) => Array.Exists(own, one => one == made);
 

@@ -206,6 +206,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
             tokens.Next();
             values[at] = ReadField(loader, value, at, isMade, isKept);
         }
+        Field[] missing = loader.FillMissing is null ? [] : [.. Fields.Where((_, at) => !values[at].IsRead)];
         if (isMade)
         {
             (value as IJsonOnDeserializing)?.OnDeserializing();
@@ -235,6 +236,10 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
                 loader.WhenComplete(mark, () => field.SetValue(value, items.SortedLike(field.GetValue(value))));
             }
         }
+        if (missing.Length > 0)
+        {
+            loader.FillMissing!(this, value, missing);
+        }
         if (value is IJsonOnDeserialized listener)
         {
             loader.WhenComplete(mark, listener.OnDeserialized);
@@ -261,7 +266,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         }
         // Whoever has made a kept object may have put a shared collection into it.
         object? made = isMade && template is { IsOwn: true } && one.Info.GetValue(value) is object own && (!isKept || loader.Owns(own)) ? own : null;
-        object? read = Loader.Checked(loader.Read(one.Shape, new(made, template)), one.Info.FieldType, one.Name);
+        object? read = loader.Checked(loader.Read(one.Shape, new(made, template)), one.Info.FieldType, one.Name);
         if (one.Shape is LeafShape && !isMade)
         {
             // An immutable set further down may hold this object, and asks for its hash code at once.

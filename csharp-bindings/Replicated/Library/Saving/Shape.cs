@@ -49,16 +49,17 @@ internal abstract class Shape(Type type)
         {
             foreach (FieldInfo field in type.GetFields(Declared))
             {
-                string name = NameOf(field);
-                MemberInfo owner = type.GetProperties(Declared).FirstOrDefault(property => property.Name == name) ?? (MemberInfo)field;
-                bool isIgnored = new[] { owner, field }.Any(one => one.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition == JsonIgnoreCondition.Always);
-                if (!isIgnored && !field.FieldType.IsAssignableTo(typeof(Delegate)))
+                MemberInfo owner = OwnerOf(field);
+                if (!IsIgnored(field) && !field.FieldType.IsAssignableTo(typeof(Delegate)))
                 {
-                    yield return (owner.GetCustomAttribute<JsonPropertyNameAttribute>()?.Name ?? name, field, owner);
+                    yield return (owner.GetCustomAttribute<JsonPropertyNameAttribute>()?.Name ?? NameOf(field), field, owner);
                 }
             }
         }
     }
+
+    internal static bool IsIgnored(FieldInfo field) =>
+        new[] { OwnerOf(field), field }.Any(one => one.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition == JsonIgnoreCondition.Always);
 
     /// <summary>The shape of a value in a place of this type.</summary>
     internal virtual Shape For(object value) => value.GetType() == type ? this : Of(value.GetType());
@@ -73,6 +74,12 @@ internal abstract class Shape(Type type)
 
     /// <summary>It is 0 for a value that is zero or empty.</summary>
     internal abstract ulong Hash(object value, Digester digester);
+
+    private static MemberInfo OwnerOf(FieldInfo field)
+    {
+        string name = NameOf(field);
+        return field.DeclaringType!.GetProperties(Declared).FirstOrDefault(property => property.Name == name) ?? (MemberInfo)field;
+    }
 
     /// <summary>A program must start, whatever reflection makes of its types.</summary>
     private static Shape MakeOrRefuse(Type type)
