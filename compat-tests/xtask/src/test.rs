@@ -168,6 +168,12 @@ fn test_products(steps: &mut Steps) {
         steps::named("host contract, legacy model", &rsl, "conformance --legacy-model"),
         steps::named("demo", &rsl, "demo"),
     ];
+    // With `--only`, no earlier step may have built the program.
+    if let Some((name, _)) = waiting.iter().find(|(name, _)| steps.includes(name))
+        && let Err(error) = native::rsl()
+    {
+        return steps.run(name, || Err(error));
+    }
     // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests of
     // `Rsl.Replicated` take any that seem free, so that step runs alone.
     steps.beside(waiting, dotnet::add_steps);

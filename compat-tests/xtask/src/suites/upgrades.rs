@@ -26,7 +26,7 @@ const WITH_TLS: [(&str, &str); 4] = [
 /// Plays the usual plans.
 pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
     let plays = USUAL.map(|(plan, new, options)| play(rsl, plan, new, options));
-    steps.after_build(|| build_hosts(false), plays.into());
+    steps.after_build(|| native::rsl().and_then(|_| build_hosts(false)), plays.into());
 }
 
 /// Plays all plans with the Rust host, and each with one of the others; and random steps for ten minutes.

@@ -13,15 +13,8 @@ use crate::base::cargo::SIMULATOR;
 use crate::base::sources::root;
 
 /// The packages whose unit tests may notice a mutant.
-const PACKAGES: [&str; 7] = [
-    "rsl-core",
-    "rsl-core-protocol",
-    "rsl-core-storage",
-    "rsl-core-node",
-    "rsl-core-net",
-    "rsl-sim",
-    "legacy-model",
-];
+const PACKAGES: [&str; 6] =
+    ["rsl-core", "rsl-core-protocol", "rsl-core-storage", "rsl-core-node", "rsl-core-net", "legacy-model"];
 /// A test binary that runs this long does not end.
 const LIMIT: Duration = Duration::from_secs(300);
 /// A simulation gets this much more time for each seed. A slow machine needs a fraction of it.
@@ -106,7 +99,10 @@ impl Bench {
             Catcher::Swarm => self.simulate(seeds * SWARM_FACTOR, "swarm"),
             Catcher::Belonging => self.simulate(seeds * SWARM_FACTOR, "belonging"),
             Catcher::Releases => self.simulate(seeds, "releases"),
-            Catcher::Tests => self.run_unit_tests(&PACKAGES, &[]),
+            Catcher::Tests => match self.run_unit_tests(&PACKAGES, &[])? {
+                Verdict::Green => self.run_tests(&[&SIMULATOR[..], &["--lib"]].concat(), &[]),
+                caught @ Verdict::Caught(_) => Ok(caught),
+            },
             Catcher::Model => self.run_tests(&[&SIMULATOR[..], &["--test", "model_check"]].concat(), &[]),
         }
     }
