@@ -363,6 +363,7 @@ impl<A: Application> Core<A> {
         applied.ended_check = due.decree;
         applied.digest_count += 1;
         applied.digest_took = took;
+        applied.has_digest_failed = digest.is_err();
         applied.failed_digest = digest.as_ref().err().map(|error| format!("its digest fails: {error}"));
         service.has_news.store(true, Ordering::Relaxed);
         match digest {

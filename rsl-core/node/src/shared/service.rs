@@ -103,6 +103,9 @@ pub(crate) struct Applied {
     pub(crate) is_incomparable: bool,
     /// Why the last digest has failed.
     pub(crate) failed_digest: Option<String>,
+    /// Whether the last digest has failed. A stalled set clears `failed_digest` for its first checkpoint, and
+    /// that must not make the member ready.
+    pub(crate) has_digest_failed: bool,
     /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,

@@ -122,7 +122,8 @@ impl Service {
         let applied = cx.state.service.applied.lock();
         // Until then, each command adds to what a digest must cover.
         let has_caught_up = finished >= applied.joined_at.unwrap_or_else(|| cx.core.passed());
-        if has_caught_up && applied.checked().counts() {
+        let has_only_failed = applied.has_digest_failed && applied.agreement.matched < Decree(1);
+        if has_caught_up && applied.checked().counts() && !has_only_failed {
             return None;
         }
         let cause = applied.failed_digest.as_ref().map(|why| format!(", and {why}")).unwrap_or_default();
