@@ -7,12 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use rsl_core_protocol::format::Unfinished;
-use rsl_core_protocol::types::{Decree, Instant, RareBranch};
-use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::StoredPosition;
-
 use super::canary::{Canary, Sharing};
 use super::proof::{caught, proof};
 use super::request::{Head, Kind};
@@ -23,6 +17,11 @@ use super::{Alarm, Application, Callers, Clients, CoreHost, Done, Objects, Recen
 use super::{cure_of_unreadable, unknown_values};
 use crate::execution::Proof;
 use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use rsl_core_protocol::format::Unfinished;
+use rsl_core_protocol::types::{Decree, Instant, RareBranch};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::StoredPosition;
 
 const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
                        so start the member again (see docs/SERVICES.md#what-the-library-checks)";
