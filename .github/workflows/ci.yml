@@ -1,5 +1,5 @@
 # This workflow has never run. It has only been checked with actionlint, so expect to mend it on its first run.
-# Nothing in this repository has run on real Windows or on macOS either: see docs/PLATFORMS.md.
+# Nothing in this repository has run on real Windows or on macOS either: see docs/spec/platforms.md.
 name: CI
 
 on:

@@ -22,6 +22,17 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Test a host, or work on the library", &["conformance", "replica", "legacy-model", "decode"]),
 ];
 
+/// The forms of values that all commands share.
+const VALUES: &str = "\
+Values:
+  An address is HOST:PORT[:LEARNPORT], with an IPv6 address in brackets. The learn port defaults to PORT + 1.
+  A member is ID@ADDRESS, or ID@IP:PORT/NAME with both an IPv4 address and a name. It can stand for its address.
+  Commas, semicolons, spaces or line ends separate the members of a list.
+  A time is written as 500ms, 10s or 1h 30m. A bare number means seconds, except in --delay-ms and in settings.
+  A thumbprint has 40 or 64 hexadecimal digits, with or without colons, or is a line of `openssl x509 -fingerprint`.
+  Spaces around a value are ignored. Only member ids and paths are case-sensitive.
+  A TLS flag overrides its variable, such as RSL_TLS_THUMBPRINTS. `rsl replica` reads only the flags.";
+
 /// Gives the program a help text that lists its commands in groups.
 pub(crate) fn grouped(command: Command) -> Command {
     let mut list = String::new();
@@ -36,7 +47,7 @@ pub(crate) fn grouped(command: Command) -> Command {
     }
     let template =
         format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}");
-    command.help_template(template + "\n\n`rsl help COMMAND` describes a command.")
+    command.help_template(format!("{template}\n\n{VALUES}\n\n`rsl help COMMAND` describes a command."))
 }
 
 /// Print the completions for a shell.

@@ -1,4 +1,4 @@
-// Each row of the table for C++ in docs/TYPES.md [V7-60]. near_misses.cc has those that the compiler refuses.
+// The types for C++ in docs/SERVICES.md [V7-60]. near_misses.cc has those that the compiler refuses.
 #pragma once
 
 #include <array>

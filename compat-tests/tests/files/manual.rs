@@ -11,9 +11,28 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn pages() -> Vec<PathBuf> {
-    let files = fs::read_dir(path("docs")).unwrap().map(|file| file.unwrap().path());
+fn pages(folder: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(path(folder)).unwrap().map(|file| file.unwrap().path());
     files.filter(|file| file.extension().is_some_and(|ending| ending == "md")).collect()
+}
+
+/// The anchors of the headings of a page.
+pub(crate) fn anchors(page: &str) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase();
+        words.replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+    };
+    page.lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+fn has_anchor(page: &str, wanted: &str) -> bool {
+    anchors(page).iter().any(|anchor| anchor == wanted)
+}
+
+/// Whether a link from the top of the repository finds its page, and its heading if it names one.
+pub(crate) fn leads_somewhere(link: &str) -> bool {
+    let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
+    fs::read_to_string(path(file)).is_ok_and(|page| wanted.is_empty() || has_anchor(&page, wanted))
 }
 
 fn without_spaces(code: &str) -> String {
@@ -41,26 +60,37 @@ fn the_code_of_the_tutorial_is_that_of_its_test() {
 #[test]
 fn the_book_has_every_page() {
     let summary = read(&path("docs/SUMMARY.md"));
-    for page in pages() {
-        let name = page.file_name().unwrap().to_str().unwrap();
-        assert!(name == "SUMMARY.md" || summary.contains(&format!("({name})")), "SUMMARY.md lacks {name}");
+    for folder in ["", "internals/"] {
+        for page in pages(&format!("docs/{folder}")) {
+            let name = page.file_name().unwrap().to_str().unwrap();
+            let is_listed = summary.contains(&format!("({folder}{name})"));
+            assert!(name == "SUMMARY.md" || is_listed, "SUMMARY.md lacks {name}");
+        }
     }
 }
 
 /// `cargo xtask tidy` checks that the files exist.
 #[test]
 fn links_lead_to_headings() {
-    let anchor = |heading: &str| {
-        let words = heading.trim_start_matches('#').trim().to_lowercase();
-        words.replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
-    };
-    for page in pages().into_iter().chain(["README.md", "csharp-bindings/README.md"].map(path)) {
+    let folders = [".", "docs", "docs/internals", "docs/adr", "docs/spec", "csharp-bindings"];
+    for page in folders.into_iter().flat_map(pages) {
         let text = read(&page);
         let links = text.split("](").skip(1).filter_map(|rest| rest.split_once(')')?.0.split_once('#'));
         for (file, wanted) in links.filter(|(file, _)| file.is_empty() || file.ends_with(".md")) {
             let target = if file.is_empty() { text.clone() } else { read(&page.with_file_name(file)) };
-            let found = target.lines().any(|line| line.starts_with('#') && anchor(line) == wanted);
-            assert!(found, "{}: no heading for {file}#{wanted}", page.display());
+            assert!(has_anchor(&target, wanted), "{}: no heading for {file}#{wanted}", page.display());
         }
     }
+}
+
+/// The operator of an earlier release may read today's manual.
+#[test]
+fn the_links_of_released_messages_lead_to_their_text() {
+    let list = read(&path("compat-tests/released-links.txt"));
+    let links: Vec<&str> = list.lines().filter(|line| !line.starts_with('#')).collect();
+    assert!(links.len() > 50, "{links:?}");
+    for link in links {
+        assert!(leads_somewhere(link), "a release gives the link {link}");
+    }
+    assert!(!leads_somewhere("docs/RECOVERY.md#no-such-entry"));
 }

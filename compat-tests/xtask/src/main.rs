@@ -153,7 +153,7 @@ enum Command {
     },
     /// Make the NuGet packages ManagedRSLib and Rsl.Replicated in target/dotnet/package/, and use them in small projects.
     Nuget,
-    /// Type the blocks of docs/CALLBACKS.md that bring up a service in Rust, C# and C++, and see the services work.
+    /// Type the blocks of docs/FFI.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,
     /// Count the instructions of a request's way through three replicas, and print the change since the record.
     Instructions {

@@ -91,7 +91,7 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     });
     steps.run("semver: the API of rsl-core", || {
         let mut check = prerequisites::cargo_tool("semver-checks", "0.51.0")?;
-        // The feature `sim` is outside of the promise in docs/STABILITY.md.
+        // The feature `sim` is outside of the promise in docs/GUARANTEES.md.
         check.args(["--package", "rsl-core", "--default-features", "--release-type", "minor"]);
         steps::command(check.args(["--baseline-rev", BASELINE]))
     });

@@ -10,7 +10,7 @@ namespace Rsl;
 /// <remarks>
 /// The data is a value, a collection of values, or a class with values and get-only collections of values.
 /// Values are numbers, texts, times, enums, immutable records and <see cref="ValueList{T}"/>. A
-/// member refuses to start with anything else, and names the field and the cure. docs/TYPES.md has the list.
+/// member refuses to start with anything else, and names the field and the cure. docs/SERVICES.md has the list.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
 public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IStateHelper

@@ -1,4 +1,4 @@
-// Each row of the table for C# in docs/TYPES.md [V7-60].
+// The types that a JsonState saves, and their changes [V7-60].
 
 using System.Collections.Concurrent;
 using System.Collections.Frozen;

@@ -25,6 +25,14 @@ pub(crate) use raw::RawArgs;
 /// For each number in flight and size, replica processes on loopback replicate random requests from the primary's own
 /// process. A request counts when it is on stable storage of a majority. Then as many processes as there are replicas
 /// append records of the same size at the same time, each with an fdatasync. Quote ratios, not absolute figures.
+///
+/// The column `raw p50` is the median time of such an append. `p50/raw` and `bytes/raw` divide the latency
+/// and the payload bandwidth of the requests by those of the bare disk.
+///
+/// Among the stages, `queue` is the wait of a batch's first request for the primary's loop. `own log` and
+/// `peer log` are the write and sync at the primary and at the secondaries. `quorum` lasts from the proposal
+/// until a majority has accepted, and `network` is that time minus the slower of the two logs. `execution
+/// wait` lasts from the commit until the application begins, and `execute` until it has finished.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The number of requests in flight. Several values are measured one after the other.

@@ -27,6 +27,8 @@ use crate::tool::inspect::survey::require_directory;
 /// Stop the replica first: a running replica of this library is detected, a legacy one is not.
 /// Exit code 0: done, or nothing to do; 1: something cannot be converted, with one line for each problem; 2: the
 /// directory cannot be used, or the result fails its check.
+///
+/// The command overwrites the files, so make a copy of the directory first.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
 pub struct Args {

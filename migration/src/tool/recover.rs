@@ -32,6 +32,18 @@ use crate::tool::inspect::survey::require_directory;
 /// they are. A state on disk is not copied: the output names the store that each new member needs. Without --into, or with
 /// --dry-run, nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
 /// cannot be read.
+///
+/// After an interruption or a power failure, run the command again with another path for --into. Use only the
+/// directories of that run. If the old directories belong to different sets, one of your paths is wrong.
+///
+/// If the command says that a new set would lack what follows, or that complete records follow a damaged one,
+/// you have to give up data. Work on a copy of the directory. For a log, run `truncate -s OFFSET FILE` with
+/// the values from the message, which discards that record and all later ones. Move a damaged checkpoint
+/// aside, together with the logs that cannot be read without it.
+///
+/// The command takes the newest checkpoint, and warns if that was saved during an upgrade. If you want to run
+/// the earlier build, move that checkpoint out of a copy of the directory, and recover from the copy into
+/// another path. Repeat that until the warning ends.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The member directories that are left.

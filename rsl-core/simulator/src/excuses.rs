@@ -2,7 +2,7 @@
 //!
 //! An *excuse* is a row of `docs/GUARANTEES.md` under which a promise does not hold. A rule may break only if
 //! an excuse names it, and only while the cause lasts. The same goes for a wait that an operator has to end.
-//! The comment of each excuse says when it ends.
+//! The comment of each excuse says when it ends. The rows of rare waits are in `docs/spec/waits.md`.
 //!
 //! The plain effect of an injected fault needs no excuse: a save fails while the disk is full.
 
@@ -242,11 +242,16 @@ mod tests {
 
     #[test]
     fn each_excuse_has_its_rows_in_the_guarantees() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/GUARANTEES.md"));
-        let page = page.unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        let read = |name: &str| {
+            let page = std::fs::read_to_string(format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR")));
+            page.unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+        };
+        let page = read("GUARANTEES.md");
+        let waits = read("spec/waits.md");
         for excuse in Excuse::ALL {
             for row in excuse.rows() {
-                assert!(page.contains(row), "{excuse:?}: GUARANTEES does not say {row:?}");
+                let is_rare_wait = excuse.scope() != Scope::Safety && waits.contains(row);
+                assert!(page.contains(row) || is_rare_wait, "{excuse:?}: GUARANTEES does not say {row:?}");
             }
         }
     }

@@ -122,7 +122,7 @@ impl World<'_> {
         };
         self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
         // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so a slower packet may never
-        // arrive. `docs/CALLBACKS.md` names this weakness of a ported service's defaults.
+        // arrive. `docs/spec/differences.md` names this weakness of a ported service's defaults.
         let may_disturb = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
         if may_disturb && (what == "runs" || self.rng.chance(500)) {
             self.break_links(node, until);

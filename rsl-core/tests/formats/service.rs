@@ -63,7 +63,7 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
 }
 
-/// Only executed requests fill the lists of clients, so these bytes follow docs/FORMATS.md.
+/// Only executed requests fill the lists of clients, so these bytes follow docs/spec/files.md.
 fn every_kind_of_client() -> Vec<u8> {
     let forgotten = |client| [&[1][..], &numbers(&[3, 1, client, 9])].concat();
     let time = [b"RSLAPP03", &numbers(&[0x7171])[..], &[1], &forgotten(7)].concat();

@@ -2,7 +2,7 @@
 //!
 //! 1. Line 1 of every Rust file says what the file is (`//! ...`).
 //! 2. A file over 600 lines says why in a comment that begins with `Long file:`; 1,000 lines are too many.
-//! 3. Modules use only what the layering of docs/ARCHITECTURE.md allows. Test code is not bound by it.
+//! 3. Modules use only what the layering of docs/internals/ARCHITECTURE.md allows. Test code is not bound by it.
 //! 4. No file names a directory of somebody's machine.
 //! 5. Relative links between documents lead somewhere.
 //! 6. The version changes when the public surface or a format does.

@@ -155,7 +155,7 @@ fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
     let mut entries = Vec::from(["LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(document));
     entries.extend(["csharp-bindings/README.md", "csharp-bindings/Replicated/README.md"].map(document));
-    for from in ["docs", "docs/adr", "docs/spec", "docs/pictures", "docs/monitoring"] {
+    for from in ["docs", "docs/adr", "docs/internals", "docs/spec", "docs/pictures", "docs/monitoring"] {
         entries.extend(directory(
             &format!("share/doc/rsl/{from}"),
             from,

@@ -80,7 +80,7 @@ mod tests {
             "lib/librsl.dll.a",
             "lib/rsl.lib",
             "lib/static/RSLib.lib",
-            "share/doc/rsl/docs/PLATFORMS.md",
+            "share/doc/rsl/docs/spec/platforms.md",
         ] {
             assert!(paths.contains(&path), "{path}");
         }

@@ -1,4 +1,4 @@
-//! `cargo xtask readme`: types the blocks of docs/CALLBACKS.md that bring a service up, and sees it work.
+//! `cargo xtask readme`: types the blocks of docs/FFI.md that bring a service up, and sees it work.
 //!
 //! Everything is done where the page says, at the top of the repository, and removed afterwards. Only the commands that
 //! install packages are left out: a new machine is needed to see those work.
@@ -14,7 +14,7 @@ use crate::base::cargo::built_binary;
 use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
 
-const PAGE: &str = "docs/CALLBACKS.md";
+const PAGE: &str = "docs/FFI.md";
 
 /// What the services leave at the top of the repository.
 const LEFT_BEHIND: &[&str] = &["counter", "counter-data", "counter-logs"];

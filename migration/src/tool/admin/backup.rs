@@ -139,6 +139,10 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 ///
 /// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. If the
 /// save or the copy fails or stands still, another secondary is asked too, unless --on names the member. Exit code 0: written; 1: not.
+///
+/// A copy counts as standing still after 5 seconds. A replaced file keeps its owner, group and permissions,
+/// unless these gave access to all users. On Windows, a backup inherits the permissions of its directory. The
+/// command refuses to overwrite a store only at its default path, ID.store.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
     #[command(flatten)]

@@ -148,6 +148,10 @@ impl Choice {
 ///
 /// The member restarts in place, copies the state, and keeps its log. It neither serves nor leads meanwhile. What
 /// only its own state had is lost, so copy its directory and its store before. Exit code 0: done; 1: not done, or not known.
+///
+/// With the setting `admin` at `socket`, run it on the machine of that member. If the source fails meanwhile,
+/// repeat the command with another one. With a digest, it can time out while no majority has the same state.
+/// Use `rsl choose-state` then.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TakeStateArgs {
     #[command(flatten)]

@@ -21,6 +21,25 @@ use crate::tool::verify::unchecked_note;
 /// --until. The new set has an identity of its own, so members of the old one cannot disturb it. The identity follows from the
 /// backup, those requests, the ids and --token, so each machine may run the command for itself. The set begins when all its members
 /// run. Exit code 0: made; 1: not.
+///
+/// Run the command as the user of the service. Under root, each new file gets the owner of its parent
+/// directory, and on Windows its permissions. After an interruption, repeat the command for each member that
+/// has no checkpoint (.codex) yet. No replica starts on such an incomplete directory.
+///
+/// A time for --until needs its zone, and a service without `Replicated` can give only a decree. The logs of
+/// different members end at different positions. So omit --until only on the first machine, and give the
+/// position that it prints on the others. The last entry of a log is never restored, because only a later one
+/// proves it committed. An idle set writes that one soon after its last request.
+///
+/// If the cut is before the backup, use an earlier backup. If the logs do not reach back to the backup, use a
+/// later one, or the logs of another member. The setting `max_logs` decides how many a member keeps.
+///
+/// If the logs do not reach the cut or cannot be followed, they end early, or have a gap from a copied
+/// checkpoint. Use those of another member, or the decree that the message suggests. If it names a journal,
+/// copy the directory and its journal, and run `rsl convert DIR --leave-journal` on the copy.
+///
+/// If the logs belong to another history, check both paths. The command cannot detect every such mismatch,
+/// because a backup does not record its set.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
     /// A file of `rsl backup`, or any checkpoint.

@@ -24,6 +24,21 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Without a position it only shows where the member has ended. Otherwise run it on the directory of each member that has ended, and
 /// start that member. When all have the order, they commit the skip as a log entry. It is refused for a member that has not ended there,
 /// because that may have applied the command; the others then take its state and skip nothing. Exit code 0: done; 1: refused.
+///
+/// Never skip a command that an earlier build can apply. Members record their progress only once a second, so
+/// the tool cannot always refuse that. New members, backups and restores get a committed skip too.
+///
+/// If the application has failed before any command, a skip does not help, so repair the service or its
+/// store. If the message names only a batch, the failure came after its commands, as in `alarm`. For decree
+/// 17, list them with `rsl inspect DIR --from 17 --until 18`, and skip the one that causes it.
+///
+/// If a member is gone or never reaches the command, leave it stopped. Stop the waiting members, and repeat
+/// the order with --without. When that member returns with a fixed build, it looks 4 MiB ahead for the skip.
+/// If it misses the skip, or had applied the command, it stops with a different state, and must take that of
+/// another member.
+///
+/// To start a fixed build after all, stop all members, and use --cancel for each. If one of them says that
+/// the skip is committed, it is final.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SkipArgs {
     /// The member directory, which holds its logs.

@@ -54,6 +54,9 @@ use survey::{Problems, Surveyed, survey};
 /// For a directory it also predicts a restart with this library and with a legacy replica. Nothing is written. Exit
 /// code 0: intact; 1: damaged, or a restart with this library would fail, or the directory contains no replica files;
 /// 2: cannot be read.
+///
+/// With --commands, each attempt of a repeated write is listed, although the application has applied only
+/// one. The last commands may be marked `unproved`, and the set may have applied those too.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A log or a checkpoint under any name, defunct.txt, or a member directory.

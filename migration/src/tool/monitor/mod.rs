@@ -27,6 +27,10 @@ use history::{History, Said, Sample, reason};
 /// Each HOST:PORT is a member's learn port or packet port. The other members are added as far as the set tells them. In a
 /// terminal the view is renewed until `q` is typed. With --listen it is a web page, which also has /metrics for
 /// Prometheus, so that legacy replicas get metrics without being touched.
+///
+/// If you redirect the output, the monitor prints one report and exits. Legacy members delay that by a few
+/// seconds. The set is `down` if it has no primary, or the monitor reaches no majority. It is `degraded` if a
+/// member is not ready or the report has a warning, and `healthy` otherwise.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Members of the set.

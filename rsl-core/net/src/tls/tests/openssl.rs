@@ -37,8 +37,9 @@ fn connect_with(place: &Place, name: &str, validate: bool) -> io::Result<()> {
 /// The commands of the manual make a certificate that works, with validation too [TLS-34].
 #[test]
 fn the_recipe_of_the_manual_works() {
-    let manual = include_str!("../../../../../docs/TLS.md");
-    let recipe = manual.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0;
+    let manual = include_str!("../../../../../docs/ADMINISTRATION.md");
+    let section = manual.split_once("### One certificate for all members").unwrap().1;
+    let recipe = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0;
     let place = Place::new();
     let printed = run(&place, recipe);
     for validate in [false, true] {
