@@ -277,7 +277,7 @@ private:
 // A state without load then gets save, load and a digest, and any other type gets a Codec. A value is a number, an enum, a time, a
 // standard container, pair, tuple, optional, variant or unique_ptr of values, or has serialize itself. Numbers are exact. A later build may
 // only append values, enumerators and alternatives. Give a new value the default zero or empty, because that is
-// what it gets in an old command. docs/TYPES.md has the details.
+// what it gets in an old command. docs/SERVICES.md has the details.
 //
 // Logs and checkpoints hold these bytes, so they may never change. A change of the digest needs a new digest_scheme.
 
@@ -420,7 +420,7 @@ template <bool keeps_structs, class T> bool is_blank(const T& value) {
         return value.empty();
     } else {
         static_assert(compiles<void, IsVariant, T>,
-                      "rsl: a value needs the member: template <class Archive> void serialize(Archive&). Or use a type from docs/TYPES.md");
+                      "rsl: a value needs the member: template <class Archive> void serialize(Archive&). Or use a type from docs/SERVICES.md#types-in-c");
         return false;
     }
 }

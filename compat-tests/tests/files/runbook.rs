@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::manual::{anchors, leads_somewhere};
+
 const RUNBOOK: &str = "docs/RECOVERY.md";
 
 fn root() -> PathBuf {
@@ -27,12 +29,11 @@ fn sources() -> Vec<(PathBuf, String)> {
     paths.map(|path| (path.clone(), joined(read(path)))).collect()
 }
 
-fn anchors(page: &str) -> Vec<String> {
-    let anchor = |heading: &str| {
-        let words = heading.trim_start_matches('#').trim().to_lowercase();
-        words.replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && c != '-', "")
-    };
-    page.lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+/// The pages of the manual that a text names, with their anchors.
+fn named_pages(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/.#-".contains(c));
+    let links = words.filter(|word| word.starts_with("docs/") && word.contains(".md"));
+    links.map(|link| link.trim_end_matches('.'))
 }
 
 /// The anchors with which a text names entries of the runbook.
@@ -43,11 +44,11 @@ fn named_entries(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn messages_and_panels_name_entries_that_exist() {
-    let (entries, dashboard) = (anchors(&read(RUNBOOK)), "docs/monitoring/dashboard.json");
+    let dashboard = "docs/monitoring/dashboard.json";
     let mut count = 0;
     for (path, text) in sources().into_iter().chain([(dashboard.into(), read(dashboard))]) {
-        for named in named_entries(&text) {
-            assert!(entries.iter().any(|entry| entry == named), "{}: no entry {named}", path.display());
+        for link in named_pages(&text) {
+            assert!(leads_somewhere(link), "{}: {link} leads nowhere", path.display());
             count += 1;
         }
     }

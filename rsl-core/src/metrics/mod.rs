@@ -2,7 +2,7 @@
 //!
 //! [`text`] returns the metrics, for services that have their own HTTP server. Other services can use the small [`Server`] (feature
 //! `metrics-server`). The functions of this module report on the default runtime; for another runtime, use the methods of [`Runtime`].
-//! `docs/MONITORING.md` lists the metrics.
+//! `docs/ADMINISTRATION.md` lists the metrics.
 
 mod encode;
 mod health;

@@ -7,7 +7,8 @@
 //!
 //! 1. Add a row to `parcels` below: the next free number, a name, a body and the properties. A number is never used twice.
 //! 2. If the body is a new struct, declare it in `bodies.rs`.
-//! 3. Handle it where the compiler asks, and add it to `wire/tests/named.rs` and to the table in `docs/PROTOCOL.md`.
+//! 3. Handle it where the compiler asks, and add it to `wire/tests/named.rs` and to the table in
+//!    `docs/internals/PROTOCOL.md`.
 //!
 //! Any member may send such a message to any other member, in every protocol version and configuration. With
 //! `is_answer`, it may also travel on the connection of the question. Its handler checks the sender. Legacy replicas

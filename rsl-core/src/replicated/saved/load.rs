@@ -101,7 +101,7 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
         return Err(io::Error::other(format!(
             "this build has no field for the saved `{}`. Give a renamed field its saved name with \
              `#[serde(rename)]`. If the name is meant to go, add `removed: {unknown:?}` to `serde_state!` \
-             (see docs/TYPES.md#rust)",
+             (see docs/SERVICES.md#types-in-rust)",
             unknown.join("`, `")
         )));
     }

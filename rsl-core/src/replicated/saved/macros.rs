@@ -30,9 +30,17 @@
 /// }
 /// ```
 ///
-/// The state is saved as JSON, or as CBOR if JSON would not restore it exactly. It may be nested 4,096 levels
-/// deep. The digest is the same in every process. It ignores the order of maps and sets, and fields that are
-/// saved as zero, empty or `None`. `docs/TYPES.md` lists the types and their changes.
+/// The state is saved as JSON, or as CBOR if JSON would not restore it exactly, as with an infinity,
+/// `Some(None)` or a map with pairs as keys. It may be nested 4,096 levels deep. The digest is the same in
+/// every process. It ignores the order of maps and sets, and fields that are saved as zero, empty or `None`.
+/// `docs/SERVICES.md` lists the types and their changes.
+///
+/// In and around a type with `tag`, `untagged` or `flatten`, `serde` hides which values it reads. There
+/// `removed` must list every name that is no longer saved, even that of an `alias`. A load notes each name in
+/// such a type, which can take 1 KB for each entry of a map, so keep large maps outside it.
+///
+/// If the initial state does not load, the start raises an alert, and a `TestSet` panics. The library turns
+/// on the feature `float_roundtrip` of `serde_json`, so your whole program reads floats exactly.
 #[macro_export]
 macro_rules! serde_state {
     (
@@ -57,6 +65,11 @@ macro_rules! serde_state {
 ///
 /// With the Cargo feature `load-in-place`, a load overwrites the saved fields of the factory's object. A saved
 /// value without a field is dropped with an alert.
+///
+/// With that feature, which is a default one, a skipped field **keeps the factory's value, even a stale
+/// index**. The exceptions are fields inside an `Option`, a `Box`, a collection or a tuple struct, or beside
+/// `flatten`. You can move to `serde_state!` in a rolling restart. List the fields that need the factory's
+/// value in its `keep`.
 #[deprecated(
     since = "1.3.0",
     note = "use `serde_state!`, which has the same bytes and digest. When `json_state!` loads, a field with \

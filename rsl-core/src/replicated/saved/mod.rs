@@ -172,7 +172,7 @@ pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>)
     };
     let why = check().err()?;
     Some(format!(
-        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/TYPES.md#rust)",
+        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/SERVICES.md#types-in-rust)",
         std::any::type_name::<T>()
     ))
 }

@@ -1,4 +1,4 @@
-//! Each row of the table for Rust in docs/TYPES.md [V7-60].
+//! The types for Rust in docs/SERVICES.md, and their changes [V7-60].
 
 mod loads;
 
