@@ -139,7 +139,7 @@ impl World<'_> {
             return Ok(());
         }
         // The clients may have submitted far more than the set can commit in any given time. So that backlog only has to shrink.
-        // The request for a digest, which readiness needs, waits behind the backlog of all members.
+        // The request for a digest, which readiness needs, is queued after the requests of all members.
         let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
         let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
         let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();

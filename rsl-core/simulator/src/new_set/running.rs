@@ -124,7 +124,8 @@ impl<'a> World<'a> {
     /// Runs the next event. No member of a new set has a reason to stop.
     fn step_of_new_set(&mut self) -> Check {
         self.step()?;
-        if self.counts.crashes > 0 { Err(fails("a new member stops")) } else { Ok(()) }
+        // A member that has copied a checkpoint restarts in order to load it.
+        if self.counts.crashes > self.counts.reloads { Err(fails("a new member stops")) } else { Ok(()) }
     }
 
     /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns false if the members would have to
