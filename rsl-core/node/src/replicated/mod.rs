@@ -9,7 +9,7 @@
 //! | `request` | the envelope of a command in the log |
 //! | `rules` | the version of the set, the commands that it has skipped, and which builds may load a saved state |
 //! | `proof` | whether loading a checkpoint restores the state |
-//! | `unknown_values`, `unreadable` | what the operator hears of a saved value, or of a command, that this build does not know |
+//! | `unknown_values`, `unreadable` | the messages about a saved value or a command that this build does not know |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
 //! | `keys` | the idempotency keys with their answers |

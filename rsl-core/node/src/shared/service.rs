@@ -103,9 +103,8 @@ pub(crate) struct Applied {
     pub(crate) is_incomparable: bool,
     /// Why the last digest has failed.
     pub(crate) failed_digest: Option<String>,
-    /// Whether the last digest has failed. A stalled set clears `failed_digest` for its first checkpoint, and
-    /// that must not make the member ready.
-    pub(crate) has_digest_failed: bool,
+    /// The set is stalled until its new members get a first checkpoint, so it cannot agree on a digest for it.
+    pub(crate) owes_first_checkpoint: bool,
     /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
@@ -285,7 +284,8 @@ impl ServiceState {
     /// member verify the checkpoint [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
-        let may = applied.checked_from(decree.next()).counts();
+        let checked = applied.checked_from(decree.next());
+        let may = checked.counts() || (checked == Checked::Unchecked && applied.owes_first_checkpoint);
         if !may && applied.to_cover < Some(decree) {
             applied.to_cover = Some(decree);
             self.has_news.store(true, Ordering::Relaxed);
@@ -449,6 +449,20 @@ mod tests {
             applied.failed_digest = Some("no such column".to_owned());
             assert_eq!(applied.checked(), expected[2]);
             assert_eq!(applied.reproduced(), Some(Decree::ZERO));
+        }
+    }
+
+    /// [V7-58]
+    #[test]
+    fn the_first_checkpoint_of_a_stalled_set_leaves_the_state_unchecked() {
+        for failed_digest in [None, Some("no such column".to_owned())] {
+            let applied = Applied { owes_first_checkpoint: true, failed_digest, ..loaded_at(10) };
+            let service = ServiceState { applied: applied.into(), ..ServiceState::default() };
+            assert!(service.may_publish(Decree(10)));
+            assert_eq!(service.applied.lock().checked(), Checked::Unchecked);
+            let record = DigestRecord { decree: Decree(10), digest: 7, ..DigestRecord::default() };
+            service.applied.lock().agreement.execute(record, Some(8));
+            assert!(!service.may_publish(Decree(10)), "a contradicted state is never published");
         }
     }
 

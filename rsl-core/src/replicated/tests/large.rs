@@ -12,6 +12,7 @@ use crate::node::{Checks, ServiceState};
 use crate::replica::shared::LoopMessage;
 use crate::replicated::state::Typed;
 use crate::types::{self, Decree, SetId};
+use crate::wire::Checked;
 
 /// A sum with a slow digest. Each object counts its own digests.
 #[derive(Default)]
@@ -19,6 +20,8 @@ struct Slow {
     sum: AtomicU64,
     digests: AtomicU32,
     fails: AtomicBool,
+    /// What a digest takes beyond the usual time.
+    delay: Duration,
     /// Each version has its own kind of digest.
     version: u32,
 }
@@ -55,7 +58,7 @@ impl StateDigest for Slow {
     }
 
     fn digest(&self) -> StoreResult<u64> {
-        std::thread::sleep(Duration::from_millis(200));
+        std::thread::sleep(Duration::from_millis(200) + self.delay);
         self.digests.fetch_add(1, Ordering::SeqCst);
         if self.fails.load(Ordering::SeqCst) {
             return Err("out of memory".into());
@@ -101,6 +104,21 @@ async fn a_leader_whose_digest_has_failed_takes_the_next_one() {
     set.write(&1).await;
     member.checkpoint().await.unwrap();
     until(|| !has_failed()).await;
+}
+
+/// The restart replays one digest, and needs a second one for the last write [V7-58].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_set_is_checked_without_the_pause_between_digests() {
+    let delay = Duration::from_secs(1);
+    let mut set = TestSet::start(1, move || Slow { delay, ..Slow::default() }).await;
+    set.write(&1).await;
+    set.member(0).checkpoint().await.unwrap();
+    set.write(&1).await;
+    set.restart(0).await;
+    set.write(&1).await;
+    let is_matched =
+        || findings(set.member(0)).service.is_some_and(|report| report.checked == Some(Checked::Matched));
+    tokio::time::timeout(10 * delay, until(is_matched)).await.expect("the digest has waited for the pause");
 }
 
 /// [V7-59]

@@ -62,7 +62,11 @@ impl Service {
         applied.agreement.kind?;
         let lacks_first = applied.checked() == Checked::Unchecked && applied.checked_at < applied.to_check;
         let first = if lacks_first { applied.joined_at.map(|at| at.max(applied.to_check)) } else { None };
-        let missing = if self.rest.has_lasted(MIN_DIGEST_PAUSE) { applied.left_out.max(first) } else { None };
+        // The interval guards against a member in a crash loop. An unchecked primary means that the whole set
+        // may have restarted, and then no member is ready.
+        let is_urgent = applied.checked() == Checked::Unchecked && cx.state.request_queue.is_open();
+        let may_ask = is_urgent || self.rest.has_lasted(MIN_DIGEST_PAUSE);
+        let missing = if may_ask { applied.left_out.max(first) } else { None };
         let saved = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
         saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
     }
@@ -98,11 +102,8 @@ impl Service {
             && cx.state.configuration.lock().number > 1
             && stalled >= AGREEMENT_TIMEOUT;
         let mut applied = shared.applied.lock();
-        applied.is_incomparable = is_mixed || is_first_needed;
-        if is_first_needed {
-            // No request can repeat a digest that has failed. The proof of the checkpoint takes its own.
-            applied.failed_digest = None;
-        }
+        applied.is_incomparable = is_mixed;
+        applied.owes_first_checkpoint = is_first_needed;
         checking.has_joined = applied.joined_at.is_some();
         if applied.checked().counts() || cx.state.progress.lacks_state() {
             checking.waits_since = None;
@@ -122,8 +123,7 @@ impl Service {
         let applied = cx.state.service.applied.lock();
         // Until then, each command adds to what a digest must cover.
         let has_caught_up = finished >= applied.joined_at.unwrap_or_else(|| cx.core.passed());
-        let has_only_failed = applied.has_digest_failed && applied.agreement.matched < Decree(1);
-        if has_caught_up && applied.checked().counts() && !has_only_failed {
+        if has_caught_up && applied.checked().counts() {
             return None;
         }
         let cause = applied.failed_digest.as_ref().map(|why| format!(", and {why}")).unwrap_or_default();

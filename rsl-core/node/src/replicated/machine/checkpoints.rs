@@ -1,0 +1,218 @@
+//! How the `Core` loads, saves and verifies the state of its application.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::RwLockWriteGuard;
+use rsl_core_protocol::types::Decree;
+use rsl_core_storage::StoredPosition;
+
+use super::{Core, DueDigest};
+use crate::execution::Proof;
+use crate::replicated::canary::{Canary, Sharing};
+use crate::replicated::proof::{caught, proof};
+use crate::replicated::rules::{OfNewerBuild, TooOld};
+use crate::replicated::streams::Saver;
+use crate::replicated::{Application, Clients, CoreHost, Objects, Snapshot, State, unknown_values};
+use crate::shared::Agreement;
+
+const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
+                       so start the member again (see docs/SERVICES.md#what-the-library-checks)";
+
+impl<A: Application> Core<A> {
+    /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory starts empty, and a state on disk
+    /// stays unchanged. `run` is a number that changes with every restart of the replica.
+    ///
+    /// # Errors
+    /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
+    pub fn load(
+        &self,
+        saved: Option<(&mut dyn Read, Decree)>,
+        run: u64,
+        host: &impl CoreHost,
+    ) -> io::Result<()> {
+        let decree = saved.as_ref().map_or(Decree::ZERO, |(_, decree)| *decree);
+        let service = host.service();
+        unknown_values::watch(&service, || self.try_load(saved, run, host)).inspect_err(|error| {
+            *service.load_error.lock() = Some(error.to_string());
+            if OfNewerBuild::is(error) {
+                let mut applied = service.applied.lock();
+                applied.withdrawn = applied.withdrawn.max(decree);
+            }
+        })
+    }
+
+    fn try_load(
+        &self,
+        saved: Option<(&mut dyn Read, Decree)>,
+        run: u64,
+        host: &impl CoreHost,
+    ) -> io::Result<()> {
+        let (from, decree) = saved.unzip();
+        let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
+        let (service, version) = (host.service(), self.traits.version);
+        service.attach(self.traits);
+        *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
+        let load = |state: &mut State<A>| state.load(from, position, version, host);
+        let (clients, mut state) = match &self.create {
+            Some(create) if service.checks().proves_checkpoints => self.load_beside(&**create, load)?,
+            Some(create) => self.load_instead(&**create, load)?,
+            None => {
+                let mut state = self.state.write();
+                (load(&mut state)?, state)
+            }
+        };
+        (*self.clients.write(), state.run) = (clients, run);
+        self.recent.restart(state.decree);
+        self.publish(&mut state, &service, None);
+        let mut applied = service.applied.lock();
+        applied.restart(state.decree);
+        // The digests of the replaced state say nothing about the loaded state.
+        applied.digests.clear();
+        applied.left_out = Some(applied.checked_at);
+        (applied.delegated, applied.last_delegated) = (None, None);
+        applied.agreement = Agreement::new(service.digest_kind());
+        let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
+        applied.joined_at = None;
+        applied.to_check = covered.unwrap_or(state.decree);
+        drop(applied);
+        self.set_alarm(&mut state, host)?;
+        drop(state);
+        // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will check it [V7-58].
+        if let Some(decree) = covered {
+            self.take_digest(DueDigest { decree, since: host.now() }, host);
+        }
+        Ok(())
+    }
+
+    /// Loads the state into a new object, so that readers can use the old state meanwhile.
+    fn load_beside(
+        &self,
+        create: &dyn Fn() -> A,
+        load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
+    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+        self.keep_witness();
+        let mut loaded = State::new(create());
+        self.canary.lock().iter_mut().for_each(|canary| canary.see_new(&loaded.application));
+        let clients = load(&mut loaded)?;
+        let mut state = self.state.write();
+        let replaced = std::mem::replace(&mut *state, loaded);
+        match &mut *self.canary.lock() {
+            Some(canary) => canary.keep_first(replaced.application),
+            None => replaced.application.discard(),
+        }
+        Ok((clients, state))
+    }
+
+    /// Drops the old state and then loads the new one, for a service that lacks the memory for two states. Reads wait meanwhile. If the
+    /// load fails, the state is left empty.
+    fn load_instead(
+        &self,
+        create: &dyn Fn() -> A,
+        load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
+    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+        let empty = State::new(create());
+        let mut state = self.state.write();
+        std::mem::replace(&mut *state, empty).application.discard();
+        match load(&mut state) {
+            Ok(clients) => Ok((clients, state)),
+            Err(error) => {
+                *state = State::new(create());
+                Err(error)
+            }
+        }
+    }
+
+    /// Creates the `Canary`, which detects shared data, from the application's first state object. Runs before any other state object
+    /// exists.
+    fn keep_witness(&self) {
+        if self.objects == Objects::OneAtATime {
+            return;
+        }
+        self.canary.lock().get_or_insert_with(|| {
+            if !self.traits.has_digest {
+                tracing::warn!(
+                    "the state has no digest. With one, the library would notice a `save` or `load` that loses data, and a build that \
+                     reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
+                );
+            }
+            Canary::new(&self.state.read().application)
+        });
+    }
+
+    /// The check that verifies a checkpoint of the current state. `None` if the checkpoint cannot be verified. Call
+    /// [`check_intact`](Self::check_intact) afterwards [V7-59].
+    pub fn proof(&self) -> Option<Proof>
+    where
+        A: 'static,
+    {
+        let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
+        let sharing = self.canary.lock().as_ref()?.sharing(&state.application, &*create);
+        match sharing {
+            Sharing::Unseen => {
+                let digest =
+                    self.traits.has_digest.then(|| caught(|| state.application.digest())).transpose();
+                Some(proof(create, digest, self.objects))
+            }
+            Sharing::Seen => {
+                tracing::warn!(
+                    see = "docs/SERVICES.md#what-the-library-checks",
+                    "this checkpoint gets no proof, because the objects of the state share their data"
+                );
+                None
+            }
+            Sharing::Cleared => {
+                drop(state);
+                self.state.write().is_torn = true;
+                self.is_cleared.store(true, Ordering::Relaxed);
+                Some(Proof { run: Box::new(|_| Err(CLEARED.to_owned())), needs_no_pause: false })
+            }
+        }
+    }
+
+    /// Checks that the live state was not changed when `proof` created a new state object.
+    ///
+    /// # Errors
+    /// When the application's factory has changed the live state. The member must stop.
+    pub fn check_intact(&self) -> io::Result<()> {
+        if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
+    }
+
+    /// Whether the member must stop after a failed load. It must if its store cannot be opened. It also must if the state's version is too
+    /// new for this build, because a replay from an older checkpoint would reach the same version.
+    pub fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
+        TooOld::is(error) || (self.is_on_disk() && !had_saved_state)
+    }
+
+    /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
+    pub fn stored_position(&self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
+        if self.is_on_disk() { self.state.write().stored_position(host) } else { Ok(None) }
+    }
+
+    /// The part of a checkpoint that precedes the application's state.
+    fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
+        let mut head = Vec::new();
+        state.rules.save_as(self.traits.version, &mut head)?;
+        self.clients.read().save(state.time, &mut head).map(|()| head)
+    }
+
+    /// Writes the whole state. Execution waits meanwhile.
+    pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        let state = self.state.read();
+        into.write_all(&self.head(&state)?)?;
+        let saver = self.saver.lock().clone();
+        saver.save(into, |into| state.application.save(into))
+    }
+
+    /// Returns a snapshot of the whole state, which can be written while execution continues. `None` if the application does not support
+    /// snapshots.
+    pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        let state = self.state.read();
+        let saver = self.saver.lock().clone();
+        let snapshot = state.application.snapshot().inspect_err(|error| saver.note(Some(error)))?;
+        let Some(snapshot) = snapshot else { return Ok(None) };
+        let head = self.head(&state)?;
+        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| saver.save(into, snapshot)))))
+    }
+}
