@@ -58,12 +58,14 @@ static partial class FormatTests
             ("""{"Amount":1,"Hidden":3} """, "Hidden"),
         })
         {
-            using Place place = new();
-            await using (var newer = await Replicated.StartAsync(place.Alone(), () => new Function<string, long>(_ => 0)))
+            // A restarted member soon logs that its commands are readable, so each check needs its own directory.
+            using Place restarted = new(), place = new();
+            foreach (Place each in new[] { restarted, place })
             {
+                await using var newer = await Replicated.StartAsync(each.Alone(), () => new Function<string, long>(_ => 0));
                 await newer.WriteAsync(json);
             }
-            await using (var again = await Replicated.StartAsync(place.Alone(), () => new Function<Pay, long>(pay => pay.Amount)))
+            await using (var again = await Replicated.StartAsync(restarted.Alone(), () => new Function<Pay, long>(pay => pay.Amount)))
             {
                 // A member does not judge again what it has applied.
                 await again.ReadyAsync();
