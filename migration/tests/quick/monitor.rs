@@ -33,7 +33,8 @@ fn the_web_page_outlives_a_lack_of_descriptors() {
     BufReader::new(monitor.0.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
     let idle: Vec<_> = (0..2 * DESCRIPTORS).map(|_| TcpStream::connect(&page).unwrap()).collect();
     let deadline = Instant::now() + LONG;
-    while std::fs::read_dir(format!("/proc/{}/fd", monitor.0.id())).unwrap().count() < DESCRIPTORS {
+    // At its limit the server closes one connection at once, and then pauses.
+    while std::fs::read_dir(format!("/proc/{}/fd", monitor.0.id())).unwrap().count() < DESCRIPTORS - 1 {
         assert!(
             monitor.0.try_wait().unwrap().is_none() && Instant::now() < deadline,
             "it has ended, or accepts nothing"
