@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::addresses::{HostNames, is_move, is_same_place, stays_reachable};
 use crate::engine::{Absence, Probe, Status};
 use crate::node::releases::{Obstacle, Usage};
-use crate::node::{adds_ip_address, is_same_place, stays_reachable};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::VotingStatus;
@@ -90,8 +90,10 @@ pub struct Change {
     pub members: MemberSet,
     /// For a wish, the members after its last step.
     goal: Option<MemberSet>,
-    /// Those of the [host names](Self::to_look_up) for which the caller has found only IPv6 addresses.
-    pub ipv6_names: Vec<Vec<u8>>,
+    /// What the caller has found for the [host names](Self::to_look_up).
+    pub names: HostNames,
+    /// Whether the members accept each other's messages from any address.
+    pub is_known_by_certificate: bool,
     check: Check,
 }
 
@@ -111,7 +113,15 @@ impl Change {
         if !version.has_configuration() {
             return Err(Refused::InvalidParameter.into());
         }
-        Ok(Change { number, present, members, goal: None, ipv6_names: Vec::new(), check })
+        Ok(Change {
+            number,
+            present,
+            members,
+            goal: None,
+            names: HostNames::default(),
+            is_known_by_certificate: false,
+            check,
+        })
     }
 
     /// Creates a `Change` that is used only to query `nodes`. These are the members that an operator wants to add, or to move to a new
@@ -125,21 +135,29 @@ impl Change {
     ) -> Change {
         let check = if is_forced { Check::Nothing } else { Check::Moved };
         let members = MemberSet { nodes, ..MemberSet::default() };
-        Change { number, present, members, goal: Some(goal), ipv6_names: Vec::new(), check }
+        Change {
+            number,
+            present,
+            members,
+            goal: Some(goal),
+            names: HostNames::default(),
+            is_known_by_certificate: false,
+            check,
+        }
     }
 
     fn wanted(&self) -> &MemberSet {
         self.goal.as_ref().unwrap_or(&self.members)
     }
 
-    /// The present and wanted members whose entries have no IPv4 address.
+    /// The present and wanted members that have a host name.
     pub fn to_look_up(&self) -> impl Iterator<Item = &Node> {
         let new = self.wanted().nodes.iter().filter(|node| !self.present.nodes.contains(node));
-        new.chain(&self.present.nodes).filter(|node| node.ip.is_unspecified())
+        new.chain(&self.present.nodes).filter(|node| !node.host().is_empty())
     }
 
     fn adds_ipv6(&self) -> bool {
-        let usage = Usage { ipv6_names: &self.ipv6_names, ..Usage::default() };
+        let usage = Usage { ipv6_names: &self.names.only_ipv6(), ..Usage::default() };
         let before = usage.at_ipv6(&self.present);
         usage.at_ipv6(self.wanted()).iter().any(|member| !before.contains(member))
     }
@@ -160,21 +178,22 @@ impl Change {
         self.members.nodes.iter().filter(|node| !self.present.contains(node.id))
     }
 
+    /// The members that the change moves, with their new addresses.
+    pub fn moved(&self) -> impl Iterator<Item = &Node> {
+        self.members.nodes.iter().filter(|node| self.present.contains(node.id) && !self.keeps(node))
+    }
+
     /// Returns whether `node` is already a member at the same address.
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
         let Some(known) = self.present.get(node.id) else { return false };
-        if self.check == Check::Moved {
-            stays_reachable(known, node) && !adds_ip_address(known, node)
-        } else {
-            is_same_place(known, node)
-        }
+        // A service's own list is not completed, and may have its members with or without resolved names.
+        if self.check == Check::Moved { !is_move(known, node) } else { is_same_place(known, node) }
     }
 
     /// Returns the members whose address changes, each with its old address. The result is empty unless `check` is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
-        let checked = self.members.nodes.iter().filter(|_| self.check == Check::Moved);
-        checked.filter_map(|node| self.present.get(node.id).filter(|known| !stays_reachable(known, node)))
+        self.moved().filter(|_| self.check == Check::Moved).filter_map(|node| self.present.get(node.id))
     }
 
     /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with those at the [old
@@ -182,17 +201,20 @@ impl Change {
     ///
     /// # Errors
     /// When a member runs at both its old and its new address.
-    pub fn review_moves(probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
+    pub fn review_moves(&self, probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
         // Compare the identities of the answering processes, because one process may answer at both the old and the new address, as when a
-        // host name replaces an IP address. A legacy replica reports no such identity.
+        // host name replaces an IP address. A legacy replica reports no such identity, so it may answer at
+        // its old address only if that stays in its entry.
         let process = |probes: &[Probe], member| {
             let (status, word) = probes.iter().find(|(id, _)| *id == member)?.1?;
             (status.header.member == member).then_some(word.map(|word| word.incarnation))
         };
         let runs_twice = |member: &MemberId| {
+            let entries = self.present.get(*member).zip(self.members.get(*member));
+            let stays = entries.is_some_and(|(old, new)| stays_reachable(old, new));
             process(probes, *member)
                 .zip(process(at_old, *member))
-                .is_some_and(|(new, old)| new.is_none() || new != old)
+                .is_some_and(|(new, old)| new != old || (new.is_none() && !stays))
         };
         let twice: Vec<_> = at_old
             .iter()
@@ -240,6 +262,7 @@ impl Change {
             return Err(Refused::NotPrimary.into());
         }
         self.check_releases(state, &announced)?;
+        self.check_families()?;
         let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
@@ -282,6 +305,7 @@ impl Change {
         probes.retain(|(member, _)| self.members.contains(*member));
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
         self.check_releases(state, &features)?;
+        self.check_families()?;
         features.retain(|(member, _)| self.members.contains(*member));
         // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change that is made in steps waits until
         // that member is ready.
@@ -306,12 +330,30 @@ impl Change {
         (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
     }
 
+    fn check_families(&self) -> Result<(), ChangeRefused> {
+        if self.check == Check::Nothing || self.is_known_by_certificate {
+            return Ok(());
+        }
+        for new in self.added().chain(self.moved()) {
+            if let Some(other) =
+                self.names.of_other_family(new, [&self.present, self.wanted()], self.goal.is_some())
+            {
+                return Err(ChangeRefused::Edit(format!(
+                    "members {} and {other} would drop each other's messages, because one is at IPv4 and the other \
+                     at IPv6; list all members in one address family (see docs/ADMINISTRATION.md#addresses)",
+                    new.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses the change if it would strand a member. `announced` has the features of those that answered.
     fn check_releases(&self, state: &NodeState, announced: &[(MemberId, u64)]) -> Result<(), ChangeRefused> {
         let usage = Usage {
             is_pipelining: state.progress.is_pipelining(),
             stores_state: state.stored.is_on(),
-            ipv6_names: &self.ipv6_names,
+            ipv6_names: &self.names.only_ipv6(),
         };
         let remembered = state.features.lock().clone();
         let answer = |member| announced.iter().find(|(id, _)| *id == member).map(|(_, features)| *features);
@@ -408,9 +450,8 @@ fn judge(
         );
     }
     let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
-    let stays = |member| {
-        present.get(member).zip(members.get(member)).is_some_and(|(old, new)| is_same_place(old, new))
-    };
+    let stays =
+        |member| present.get(member).zip(members.get(member)).is_some_and(|(old, new)| !is_move(old, new));
     absent.retain(|(member, why)| {
         let has_moved = check == Check::Moved && !stays(*member);
         // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address count only after the change, so

@@ -17,6 +17,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod addresses;
 mod batch;
 mod changes;
 mod execution;
@@ -26,6 +27,7 @@ pub mod replicated;
 mod shared;
 pub mod start;
 
+pub use addresses::{HostNames, is_move, is_same_place};
 pub use batch::{Appended, Batch, SpaceCheck, Written};
 pub use changes::{Change, ChangeRefused, Check, LastChange};
 pub use execution::{
@@ -36,7 +38,7 @@ pub use execution::{
 pub use node::{
     Action, AnyNode, CookieMaker, Environment, LegacyNode, MetadataWrite, NodeEvent, NodeSettings,
     Observation, Offer, Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list,
-    edited, is_met, is_same_place, named_by,
+    edited, is_met, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

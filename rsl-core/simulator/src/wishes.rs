@@ -227,7 +227,7 @@ impl World<'_> {
         let (node, state) = (&mut process.node, &process.state);
         let reviewed = questions
             .review_newcomers(state, probes.clone(), |members, probes| node.introduce(&members, &probes))
-            .and_then(|newcomers| Change::review_moves(&probes, &at_old).map(|()| newcomers));
+            .and_then(|newcomers| questions.review_moves(&probes, &at_old).map(|()| newcomers));
         let Ok(newcomers) = reviewed else {
             self.trace.note(now, &[54], || format!("wish {index} is refused: {reviewed:?}"));
             return Ok(());

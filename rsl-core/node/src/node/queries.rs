@@ -3,10 +3,9 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::{
-    Order, ReplicaNode, ServiceStatus, Sources, Wish, adds_ip_address, check_list, is_same_place, readiness,
-    stays_reachable,
-};
+use super::wishes::Lists;
+use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, readiness};
+use crate::addresses::is_move;
 use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
 use crate::shared::{NodeState, Refused};
@@ -178,7 +177,7 @@ impl ReplicaNode {
             Some(Absence::OtherSet)
         } else {
             let known = self.cx.members.get(*member)?;
-            (known.is_voting() && !is_same_place(known, proposed) && !has_its_directory)
+            (known.is_voting() && is_move(known, proposed) && !has_its_directory)
                 .then_some(Absence::OtherDirectory)
         }
     }
@@ -199,30 +198,23 @@ pub(super) fn questions_for(
     is_forced: bool,
 ) -> Result<Change, ChangeRefused> {
     let Wanted { configuration, members, wanted, .. } = lists;
-    let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
-    let mut nodes = match edit {
-        Edit::Set(nodes) => nodes.clone(),
-        // Adding an existing member or moving an unknown one needs no query. `Lists::judge` refuses such an edit later.
-        Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
-        Edit::Move(node) if has(node) => vec![node.clone()],
-        _ => Vec::new(),
-    };
     if !version.has_configuration() {
         return Err(Refused::InvalidParameter.into());
-    } else if !nodes.is_empty() {
-        check_list(&nodes).map_err(ChangeRefused::Edit)?;
-        MemberSet { nodes: nodes.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
+    }
+    let given = match edit {
+        Edit::Set(nodes) => &nodes[..],
+        Edit::Add(node) | Edit::Move(node) => std::slice::from_ref(node),
+        _ => &[],
+    };
+    if !given.is_empty() {
+        check_list(given).map_err(ChangeRefused::Edit)?;
+        MemberSet { nodes: given.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
             .verify(version)?;
     }
-    // Only a move drops the IP address of a member. A list that omits it keeps it.
-    let stays = if matches!(edit, Edit::Move(_)) { stays_reachable } else { is_same_place };
-    nodes.retain(|node| {
-        !wanted
-            .iter()
-            .chain([&members])
-            .filter_map(|list| list.get(node.id))
-            .any(|known| stays(known, node) && !adds_ip_address(known, node))
-    });
+    let lists = Lists { wanted: wanted.unwrap_or_else(|| members.clone()), ..Lists::plain(&members) };
+    // A cancellation adds nothing, and an edit that does not fit is refused later.
+    let goal = lists.judge(edit).unwrap_or_else(|_| members.clone());
+    let nodes: Vec<Node> = goal.nodes.iter().filter(|node| !lists.knows(node)).cloned().collect();
     // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a non-voting member.
     let longest = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
@@ -232,8 +224,6 @@ pub(super) fn questions_for(
             node.id
         )));
     }
-    // A cancellation adds nothing, and an edit that does not fit is refused later.
-    let goal = super::edited(wanted.as_ref().unwrap_or(&members), edit).unwrap_or_else(|_| members.clone());
     Ok(Change::for_wish(configuration, members.into(), goal, nodes, is_forced))
 }
 

@@ -91,12 +91,14 @@ impl Replica {
         change.members = without_stand_ins(change.members);
         forms::warn_about(&change.members.nodes);
         if self.is_primary() {
-            (check > Check::Nothing).then(|| Replica::check_families(&change, &shared)).transpose()?;
+            if check > Check::Nothing {
+                Replica::check_own_family(&change, &shared)?;
+            }
             // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log handler.
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
             };
-            change.ipv6_names = Replica::ipv6_names(&change, &shared);
+            Replica::look_up_names(&mut change, &shared);
             let probes = self.probe(&change, &shared);
             change.review(&shared, probes.clone(), introduce)?;
             Replica::check_old_addresses(&change, &shared, &probes)?;
@@ -110,27 +112,39 @@ impl Replica {
         Ok(())
     }
 
-    pub(super) fn check_families(change: &Change, shared: &Shared) -> Result<(), ChangeRefused> {
+    /// Refuses an address that this replica cannot use, given the address that it listens on.
+    pub(super) fn check_own_family(change: &Change, shared: &Shared) -> Result<(), ChangeRefused> {
         let own = shared.config.local_ip(&shared.node);
         let is_apart = |node: &Node| Some((node.id, literal_address(node).filter(|ip| !reaches(own, *ip))?));
-        change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
+        let mut nodes: Vec<&Node> = change.added().collect();
+        // A replica on IPv6 can still connect to a member that moves to IPv4, but not the other way round.
+        if own.is_ipv4() {
+            nodes.extend(change.moved());
+        }
+        nodes
+            .into_iter()
+            .find_map(is_apart)
+            .map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
     }
 
-    /// The host names of a change that have only IPv6 addresses, as far as their look-ups end in time.
-    pub(super) fn ipv6_names(change: &Change, shared: &Shared) -> Vec<Vec<u8>> {
-        // A replica on IPv4 gets no answer from such a member, and pipelining excludes legacy members anyway.
-        if shared.config.local_ip(&shared.node).is_ipv4() || shared.progress.is_pipelining() {
-            return Vec::new();
+    /// Gives a change what it needs to compare the address families of its members.
+    pub(super) fn look_up_names(change: &mut Change, shared: &Shared) {
+        change.is_known_by_certificate = shared.config.known_by_certificate && shared.tls.is_enabled();
+        // A replica on IPv4 gets no answer from a name with only IPv6 addresses, which refuses the change.
+        if shared.config.local_ip(&shared.node).is_ipv4() {
+            return;
         }
         let until = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         for node in change.to_look_up() {
             let node = node.clone();
             let sender = sender.clone();
+            let is_own = node.id == shared.node.id;
             let body = move || {
-                // IPv4 addresses come first.
-                if addresses(&node).first().is_some_and(|ip| real_ip(*ip).is_ipv6()) {
-                    let _ = sender.send(node.host().to_vec());
+                let found: Vec<IpAddr> = addresses(&node).into_iter().map(real_ip).collect();
+                // Many systems map their own name to a loopback address, which is not what the others find.
+                if !(is_own && found.iter().any(|ip| ip.is_ipv4() && ip.is_loopback())) {
+                    let _ = sender.send((node.host().to_vec(), found));
                 }
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
@@ -139,8 +153,8 @@ impl Replica {
             }
         }
         drop(sender);
-        std::iter::from_fn(|| receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok())
-            .collect()
+        let found = || receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
+        change.names.0.extend(std::iter::from_fn(found));
     }
 
     /// Queries the old address of each moved member, to detect a replica that still runs there. `probes` holds the replies from the new
@@ -152,7 +166,7 @@ impl Replica {
     ) -> Result<(), ChangeRefused> {
         let question = Engine::question_for_newcomers(shared.progress.version());
         let asked = change.left_behind().map(|node| (node, question.clone()));
-        Change::review_moves(probes, &Replica::ask_all(change, shared, asked.collect()))
+        change.review_moves(probes, &Replica::ask_all(change, shared, asked.collect()))
     }
 
     /// Queries, in parallel, the status of the proposed members whose answers the change needs.
@@ -245,7 +259,7 @@ fn ask_at(
     asked?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
 }
 
-fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {
+pub(crate) fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {
     let ips = if node.ip.is_unspecified() { addresses(node) } else { vec![node.ip] };
     ips.into_iter().map(|ip| SocketAddrV4::new(ip, node.effective_learn_port()))
 }

@@ -30,9 +30,11 @@ impl Replica {
         if let Edit::Set(nodes) = &wish.edit {
             forms::warn_about(nodes);
         }
-        (!wish.is_forced).then(|| Replica::check_families(&change, &shared)).transpose()?;
+        if !wish.is_forced {
+            Replica::check_own_family(&change, &shared)?;
+        }
         let question = Engine::question_for_newcomers(shared.progress.version());
-        change.ipv6_names = Replica::ipv6_names(&change, &shared);
+        Replica::look_up_names(&mut change, &shared);
         let asked = change.to_ask_for_wish(&shared).into_iter().map(|node| (node, question.clone()));
         let probes = Replica::ask_all(&change, &shared, asked.collect());
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::addresses::{completed, is_move, is_same_entry, stays_reachable};
 use crate::types::{Configuration, MemberId, MemberSet, Node};
 use crate::wire::admin::{Edit, MAX_LISTED};
 
@@ -49,7 +50,7 @@ impl Lists {
     }
 
     /// Creates the member lists for a set that has `members` and no membership change in progress.
-    fn plain(members: &MemberSet) -> Lists {
+    pub(crate) fn plain(members: &MemberSet) -> Lists {
         let [present, wanted, before] = [members; 3].map(MemberSet::clone);
         Lists { number: 0, present, wanted, before, has_wish: false }
     }
@@ -60,7 +61,7 @@ impl Lists {
         [&self.wanted, &self.present]
             .iter()
             .filter_map(|list| list.get(node.id))
-            .any(|known| is_same_place(known, node))
+            .any(|known| !is_move(known, node))
     }
 
     /// Returns the target member list that results from `edit`, or the reason why the edit is refused.
@@ -78,7 +79,7 @@ impl Lists {
             }
             Edit::Set(nodes) => {
                 check_list(nodes).map_err(Misfit::Wrong)?;
-                members.nodes = nodes.iter().map(|node| spelt(present, node)).collect();
+                members.nodes = nodes.iter().map(|node| completed(present, node)).collect();
                 // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must not
                 // remove the non-voting members.
                 let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
@@ -88,14 +89,16 @@ impl Lists {
             }
             Edit::Add(node) => match (present.get(node.id), wanted.get(node.id)) {
                 (None, None) => members.nodes.push(node.clone()),
-                (Some(known), _) if known.is_voting() || !is_same_place(known, node) => {
+                (Some(known), _)
+                    if known.is_voting() || !stays_reachable(known, &completed(present, node)) =>
+                {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
                 }
                 // A membership change in progress has already added this member as non-voting. The requested edit continues that change.
                 _ => {
                     let place = self.place(node.id)?;
-                    members.nodes[place] = spelt(present, node);
+                    members.nodes[place] = completed(present, node);
                 }
             },
             Edit::Promote(id) | Edit::Demote(id) => {
@@ -158,21 +161,6 @@ fn names(nodes: &[Node]) -> String {
     nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a copy of `node`. If `members` spells the same address differently, the copy uses the spelling from `members`.
-fn spelt(members: &MemberSet, node: &Node) -> Node {
-    members.get(node.id).filter(|known| describes(node, known)).unwrap_or(node).voting(node.is_voting())
-}
-
-/// Whether `given` is the address of `known`, and gives it no other host name or IP address.
-fn describes(given: &Node, known: &Node) -> bool {
-    let name = given.host();
-    let has_name = !name.is_empty() && name != given.ip.to_string().as_bytes();
-    is_same_place(known, given)
-        && (!has_name
-            || given.ip.is_unspecified()
-            || (given.ip == known.ip && name.eq_ignore_ascii_case(known.host())))
-}
-
 /// Checks a list of wanted members for errors that do not depend on the present set.
 ///
 /// # Errors
@@ -188,37 +176,6 @@ pub fn check_list(nodes: &[Node]) -> Result<(), String> {
     }
 }
 
-/// Whether two members have the same ports on the same machine, as far as that is known without a DNS look-up.
-#[must_use]
-pub fn is_same_place(one: &Node, other: &Node) -> bool {
-    let machine = |node: &Node| match node.host() {
-        [] => node.ip.to_string().into_bytes(),
-        name => name.to_ascii_lowercase(),
-    };
-    let is_same_machine = match (one.ip.is_unspecified(), other.ip.is_unspecified()) {
-        (false, false) => one.ip == other.ip,
-        _ => machine(one) == machine(other),
-    };
-    is_same_machine
-        && (one.rsl_port, one.effective_learn_port()) == (other.rsl_port, other.effective_learn_port())
-}
-
-/// Whether all who reach a member at `old` also reach it at `new`. That is not known if `new` drops the IP address, because the host name
-/// may never have been looked up.
-pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
-    is_same_place(old, new) && (old.ip.is_unspecified() || !new.ip.is_unspecified())
-}
-
-/// Whether `new` gives an IP address to a member that had only a host name. The tool and legacy members then use only that address.
-pub(crate) fn adds_ip_address(old: &Node, new: &Node) -> bool {
-    old.ip.is_unspecified() && !new.ip.is_unspecified() && old.host() != new.ip.to_string().as_bytes()
-}
-
-/// Whether two members have the same address, spelled the same way. It does not matter whether they vote.
-pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
-    is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())
-}
-
 /// Whether two lists have the same members, in any order.
 pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
     let has = |node: &Node| {
@@ -232,11 +189,7 @@ pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
 /// Whether `members` already reflects the edit. Always false for a cancellation, because its result cannot be derived from the edit alone.
 #[must_use]
 pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
-    let has = |node: &Node| {
-        members
-            .get(node.id)
-            .is_some_and(|known| describes(node, known) && known.is_voting() == node.is_voting())
-    };
+    let has = |node: &Node| members.get(node.id) == Some(&completed(members, node));
     match edit {
         Edit::Add(node) => has(node),
         Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),

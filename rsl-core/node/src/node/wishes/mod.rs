@@ -26,8 +26,8 @@ mod wish;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(crate) use self::judge::{Lists, adds_ip_address, stays_reachable};
-pub use self::judge::{check_list, edited, is_met, is_same_place, named_by};
+pub(crate) use self::judge::Lists;
+pub use self::judge::{check_list, edited, is_met, named_by};
 use self::leading::{Leading, PrimaryReport};
 use self::notes::Notes;
 pub use self::wish::{CookieMaker, Wish, WishState};

@@ -1,6 +1,7 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
 
-use super::judge::{Lists, is_same_entry, stays_reachable, votes};
+use super::judge::{Lists, votes};
+use crate::addresses::{is_same_entry, stays_reachable};
 use crate::node::releases;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Wishes;
-use super::judge::{Lists, Misfit, edited, is_met, is_same_place};
+use super::judge::{Lists, Misfit, edited, is_met};
 use super::step::{Facts, Step, needs_known_releases, next_step};
 use super::wish::{Open, View, Wish, WishState};
 use crate::engine::{Role, Status};
@@ -218,7 +218,7 @@ fn a_member_has_to_answer_at_an_added_ip_address() {
         let change = questions_for(lists("1 2hu 3").shown(None), ProtocolVersion::V6, &edit, false).unwrap();
         assert_eq!(change.members.nodes, [node("2h")]);
         assert!(!change.keeps(&node("2h")), "the query must not go to the address of the host name");
-        assert_eq!(change.left_behind().count(), 0, "a legacy member would seem to run twice");
+        assert_eq!(change.left_behind().count(), 1, "a copy of the member may run at that address");
     }
 }
 
@@ -330,20 +330,6 @@ fn a_cancellation_returns_to_the_members_from_before_the_wish() {
     for present in ["1 2 9n", "1 2 9n > 1 2"] {
         assert_eq!(lists(present).judge(&Edit::Set(set("1 2").nodes)), Ok(set("1 2")));
     }
-}
-
-#[test]
-fn an_address_has_several_spellings() {
-    let at = |ip: [u8; 4], name: &'static str| Node { ip: ip.into(), host_name: name.into(), ..node("1") };
-    let (both, none) = (at([10, 0, 0, 1], "a.example"), [0; 4]);
-    assert!(
-        [at([10, 0, 0, 1], ""), at([10, 0, 0, 1], "b"), at(none, "A.Example")]
-            .iter()
-            .all(|other| is_same_place(&both, other))
-    );
-    let others = [at([10, 0, 0, 2], "a.example"), at(none, "b"), Node { learn_port: 7, ..both.clone() }];
-    assert!(!others.iter().any(|other| is_same_place(&both, other)));
-    assert!(is_same_place(&at([10, 0, 0, 1], ""), &at(none, "10.0.0.1")));
 }
 
 #[test]

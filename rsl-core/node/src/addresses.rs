@@ -1,0 +1,193 @@
+//! Compares the addresses in lists of members [V7-56].
+//!
+//! The *address* of an entry is where the others look first: its IP address, or without one its host name,
+//! and its two ports. An operator's entry is [`completed`] once. If its address then differs from the listed
+//! one, the member moves.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::types::{MemberId, MemberSet, Node};
+
+fn machine(node: &Node) -> Vec<u8> {
+    if node.ip.is_unspecified() { node.host().to_ascii_lowercase() } else { node.ip.to_string().into_bytes() }
+}
+
+/// Whether the entry `new` gives a member another address than `old`.
+#[must_use]
+pub fn is_move(old: &Node, new: &Node) -> bool {
+    let address = |node: &Node| (machine(node), node.rsl_port, node.effective_learn_port());
+    address(old) != address(new)
+}
+
+/// Whether `new` still lists the address of `old`, if only as the host name beside an IP address.
+pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
+    !is_move(old, new) || (old.ip.is_unspecified() && !is_move(old, &Node { ip: old.ip, ..new.clone() }))
+}
+
+/// Whether one of two entries lists the address of the other.
+#[must_use]
+pub fn is_same_place(one: &Node, other: &Node) -> bool {
+    stays_reachable(one, other) || stays_reachable(other, one)
+}
+
+/// Whether two entries are stored alike, apart from the vote.
+pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
+    !is_move(one, other) && (one.ip, one.host()) == (other.ip, other.host())
+}
+
+/// Fills in the IP address or the host name that `given` omits, if the rest agrees with its entry in `members`.
+pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
+    let Some(known) = members.get(given.id) else { return given.clone() };
+    let name = given.host().to_ascii_lowercase();
+    let is_renamed = !name.is_empty() && name != machine(given) && !name.eq_ignore_ascii_case(known.host());
+    if stays_reachable(given, known) && !is_renamed { known.voting(given.is_voting()) } else { given.clone() }
+}
+
+/// The addresses of host names. A name is missing if its look-up has not ended in time.
+#[derive(Clone, Debug, Default)]
+pub struct HostNames(pub BTreeMap<Vec<u8>, Vec<IpAddr>>);
+
+impl HostNames {
+    pub(crate) fn only_ipv6(&self) -> Vec<Vec<u8>> {
+        let names = self.0.iter().filter(|(_, all)| !all.is_empty() && all.iter().all(IpAddr::is_ipv6));
+        names.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether a member is listed at IPv6 or at IPv4 addresses. `None` if it has both, or that is not known.
+    fn is_ipv6(&self, node: &Node) -> Option<bool> {
+        let mut all = match String::from_utf8_lossy(node.host()).parse() {
+            Ok(ip) => vec![ip],
+            Err(_) if node.host().is_empty() => Vec::new(),
+            Err(_) => self.0.get(node.host())?.clone(),
+        };
+        if !node.ip.is_unspecified() {
+            all.push(node.ip.into());
+        }
+        let is_ipv6 = all.first()?.is_ipv6();
+        all.iter().all(|ip| ip.is_ipv6() == is_ipv6).then_some(is_ipv6)
+    }
+
+    /// Such members connect to each other from addresses that are not listed, so their messages are dropped.
+    fn are_apart(&self, one: &Node, other: &Node) -> bool {
+        self.is_ipv6(one).zip(self.is_ipv6(other)).is_some_and(|(one, other)| one != other)
+    }
+
+    /// A member that the added or moved member `new` has to work with, and that has only the other address
+    /// family. `has_steps` says that the present voters lead the set to `wanted`.
+    pub(crate) fn of_other_family(
+        &self,
+        new: &Node,
+        [present, wanted]: [&MemberSet; 2],
+        has_steps: bool,
+    ) -> Option<MemberId> {
+        // A member that is cut off already must not hinder the repair of a mixed set.
+        let is_cut_off = |node: &Node| {
+            let is_near = |id| present.get(id).is_some_and(|voter| !self.are_apart(node, voter));
+            present.get(node.id).is_some_and(|old| !is_move(old, node)) && !present.has_majority(is_near)
+        };
+        if let Some(other) =
+            wanted.nodes.iter().find(|other| self.are_apart(new, other) && !is_cut_off(other))
+        {
+            return Some(other.id);
+        }
+        // Only a sole voter can take a whole set to the other family, because its move needs nobody else.
+        let decides_alone =
+            present.voters().count() == 1 && present.voters().all(|node| wanted.contains(node.id));
+        let is_left = |voter: &Node| wanted.nodes.iter().all(|node| self.are_apart(node, voter));
+        if has_steps && !decides_alone && present.voters().all(is_left) {
+            return present.voters().map(|voter| voter.id).find(|id| *id != new.id);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// "1/a" is the IP address 10.0.0.1 with the host name "a". Either may be empty.
+    fn entry(text: &str) -> Node {
+        let (last, name) = text.split_once('/').unwrap();
+        let ip = last.parse().map_or([0; 4], |last| [10, 0, 0, last]).into();
+        let host_name = name.to_owned().into();
+        Node { id: MemberId::from_number(1), ip, rsl_port: 1, learn_port: 0, app_port: 0, host_name }
+    }
+
+    /// The place of an entry is its id. "-" leaves an id out, and a final "n" takes the vote.
+    fn set(text: &str) -> MemberSet {
+        let words = text.split(' ').zip(1..).filter(|(word, _)| *word != "-");
+        let nodes = words.map(|(word, id)| {
+            Node { id: MemberId::from_number(id), ..entry(word.trim_end_matches('n')) }
+                .voting(!word.ends_with('n'))
+        });
+        MemberSet { nodes: nodes.collect(), ..MemberSet::default() }
+    }
+
+    /// [V7-56]
+    #[test]
+    fn what_differs_after_the_completion_is_a_move() {
+        for (known, given, stored, moves, stays) in [
+            ("1/a", "1/", "1/a", false, true),
+            ("1/a", "/A", "1/a", false, true),
+            ("1/a", "1/10.0.0.1", "1/a", false, true),
+            ("/10.0.0.1", "1/", "/10.0.0.1", false, true),
+            ("1/a", "1/b", "1/b", false, true),
+            ("/a", "1/a", "1/a", true, true),
+            ("/a", "1/", "1/", true, false),
+            ("1/a", "2/", "2/", true, false),
+            ("1/a", "2/a", "2/a", true, false),
+            ("1/a", "2/10.0.0.1", "2/10.0.0.1", true, false),
+            ("1/a", "/b", "/b", true, false),
+        ] {
+            let new = completed(&set(known), &entry(given));
+            assert_eq!(new, entry(stored), "{known} to {given}");
+            assert_eq!(is_move(&entry(known), &new), moves, "{known} to {given}");
+            assert_eq!(stays_reachable(&entry(known), &new), stays, "{known} to {given}");
+        }
+        let with_learn_port = |learn_port| is_move(&entry("1/"), &Node { learn_port, ..entry("1/") });
+        assert_eq!([2, 3].map(with_learn_port), [false, true]);
+    }
+
+    /// [V7-56]
+    #[test]
+    fn a_change_does_not_mix_address_families() {
+        let [four, six]: [IpAddr; 2] = ["10.0.0.9", "fd00::9"].map(|ip| ip.parse().unwrap());
+        let found =
+            [("four", vec![four]), ("six", vec![six]), ("both", vec![four, six]), ("bad", Vec::new())];
+        let names = HostNames(found.into_iter().map(|(name, all)| (name.into(), all)).collect());
+        assert_eq!(names.only_ipv6(), [b"six"]);
+        let is_refused = |change: &str, has_steps| {
+            let (present, wanted) = change.split_once(" > ").unwrap();
+            let [present, wanted] = [present, wanted].map(set);
+            let mut new = wanted.nodes.iter().filter(|node| !present.nodes.contains(node));
+            new.any(|new| names.of_other_family(new, [&present, &wanted], has_steps).is_some())
+        };
+        for change in [
+            "1/ 2/ > 1/ 2/ /::3",
+            "/::1 > /::1 2/n",
+            "1/ 2/ 3/ > 1/ 2/ /::3",
+            "/four > /four /six",
+            "1/bad > 1/bad /six",
+            "/both > /both 2/ /::3",
+            "1/ 2/ /::3 > 1/ 2/ /::3 /::4",
+            "1/ 2/ 3/ > /::1 /::2 /::3",
+            "1/ > - /::2",
+        ] {
+            assert!(is_refused(change, true), "{change}");
+        }
+        for change in [
+            "1/six > 1/six /::2",
+            "/slow /bad > /slow /bad /::3",
+            "/::1 /::2 > /::1 /six",
+            "/both /both > /both 2/both",
+            "/both /both 3/ > /both /both - /::4",
+            "1/ 2/n > /::1 /::2n",
+            "1/ /::2n /::3n > 1/ 2/n /::3n",
+            "1/ 2/ /::3 > 1/ 2/ /::3 4/",
+        ] {
+            assert!(!is_refused(change, true), "{change}");
+        }
+        assert!(!is_refused("1/ > - /::2", false));
+    }
+}
