@@ -1,18 +1,10 @@
 //! Health checks for the replicas of a runtime, with a line of text for each problem.
 
-use std::time::Duration;
-
 use crate::replica::StopReason;
-use crate::replica::shared::{Life, Reading};
+use crate::replica::shared::{Life, Reading, STUCK};
 use crate::runtime::Runtime;
 use crate::settings::forms::address_of;
 use crate::types::Escaped;
-
-/// A log write or an event loop counts as stuck after this time. The time is generous, because a restart would not help a replica that is
-/// only slow.
-const STUCK: Duration = Duration::from_secs(10);
-/// An application counts as stuck if it finishes no decree for this long.
-const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
 /// The result of a health check of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,23 +76,8 @@ fn state(reading: &Reading) -> State {
         }
         Life::Running => {}
     }
-    if reading.writing_for >= STUCK {
-        let seconds = reading.writing_for.as_secs();
-        return State::Fails(format!(
-            "a write to the log has been running for {seconds} s (see docs/RECOVERY.md#a-disk-hangs)"
-        ));
-    }
-    if reading.execution_stands_for >= APPLICATION_STUCK {
-        let seconds = reading.execution_stands_for.as_secs();
-        return State::Fails(format!(
-            "its application has finished no decree for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
-        ));
-    }
-    if reading.completing_for >= APPLICATION_STUCK {
-        let seconds = reading.completing_for.as_secs();
-        return State::Fails(format!(
-            "a callback has blocked all its calls for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
-        ));
+    if let Some(why) = reading.stall() {
+        return State::Fails(why);
     }
     match reading.of_loop.as_ref().map(|part| &part.unready) {
         Some(None) => State::Ready,

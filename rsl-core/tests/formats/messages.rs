@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::num::NonZeroU32;
 
 use rsl_core::node::files::send_state;
-use rsl_core::types::{Decree, ProtocolVersion};
-use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Request};
+use rsl_core::types::{Ballot, Decree, ProtocolVersion};
+use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Leadership, Request};
 use rsl_core::wire::{
     Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Reach, Refusal, Reminder,
     ServiceReport, Statement, Supplement, Vote, VoteContent, VotingStatus, offer_lane,
@@ -84,6 +84,8 @@ fn administration_keeps_its_bytes() {
         ("take state", Request::TakeState(id)),
         ("reset time", Request::ResetTime),
         ("choose state", Request::ChooseState),
+        ("leadership", Request::Leadership),
+        ("own move", Request::OwnMove { sender: id, moved: members.nodes[1].clone() }),
     ] {
         dump.add(&format!("request: {name}"), request.encode().unwrap());
     }
@@ -104,6 +106,7 @@ fn administration_keeps_its_bytes() {
     (findings.requests, findings.service) = (vec![(decree, 0xc5)], Some(ServiceReport::default()));
     (findings.has_digest, findings.differences, findings.is_under_repair) = (true, "where".into(), true);
     (findings.knows_position, findings.release) = (true, "1.2.3".into());
+    let leadership = Leadership { description: description.clone(), ballot: Some(Ballot::new(7, id)) };
     for (name, answer) in [
         ("description", Answer::Description(Box::new(description))),
         ("done", Answer::Done),
@@ -113,6 +116,7 @@ fn administration_keeps_its_bytes() {
         ("written bytes", Answer::WrittenBytes(1536)),
         ("state", Answer::State(decree, 3, members)),
         ("findings", Answer::Findings(Box::new(findings))),
+        ("leadership", Answer::Leadership(Box::new(leadership))),
     ] {
         dump.add(&format!("answer: {name}"), answer.encode().unwrap());
     }

@@ -1,6 +1,5 @@
 //! `rsl checkpoint` and `rsl backup`.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,13 +13,13 @@ use rsl_core::replica::{
 use rsl_core::storage::tools::{Exactly, is_unchecked, require_new_file};
 use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Answer, Description, Findings, Request};
+use rsl_core::wire::admin::{Answer, Findings, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
-use super::savers::{READY_TIMEOUT, must_not_save, save, save_at_any, saver};
-use super::set::{PRIMARY, Primary, SECONDARY, Set, Step};
-use super::{Common, Done, line, member_id};
+use super::savers::{must_not_save, save, save_at_any, saver};
+use super::set::{Primary, Set, Step};
+use super::{Common, Done, earlier, line, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -47,21 +46,14 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
-        let all = set.survey();
-        let known = last_acknowledged(&primary, all.values().flatten().map(|member| &member.said));
-        // Legacy members may have elected a successor of `primary`. They report only the decree that they have accepted.
-        let decree = set
-            .legacy_statuses(&all)
-            .into_iter()
-            .filter(|status| matches!(status.state, PRIMARY | SECONDARY))
-            .map(|status| status.header.decree)
-            .fold(known, Ord::max);
-        let is_confirmed = set.members.has_majority(|id| has_reachable_primary(&all, id));
-        let saved = self.save_anywhere(set, &primary, decree)?;
-        if !is_confirmed && let Primary::Ours(primary) = &primary {
-            await_commit(set, primary)?;
+        match &primary {
+            Primary::Ours(ours) if ours.ballot.is_some() => {
+                self.save_anywhere(set, &primary, ours.said.passed)
+            }
+            _ => earlier::save_acknowledged(set, &primary, |set, decree| {
+                self.save_anywhere(set, &primary, decree)
+            }),
         }
-        Ok(saved)
     }
 
     /// Has the named member, or else a suitable one, save the state after `decree` or a later one.
@@ -78,40 +70,6 @@ impl CheckpointArgs {
         }?;
         save_at_any(set, saver, decree)
     }
-}
-
-/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary that is cut off keeps its role
-/// for a while. A member that neither leads nor is ready does not count, because it may have another history.
-fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
-    members
-        .filter(|said| said.primary == said.member || said.unready.is_empty())
-        .map(|said| said.passed)
-        .fold(primary.acknowledged(), Ord::max)
-}
-
-/// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its own answer is enough.
-fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
-    let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
-    match all.get(&member.map_or(id, |member| member.said.primary)) {
-        Some(Ok(_)) => true,
-        Some(Err(why)) => why.contains(RUNS_LEGACY),
-        None => false,
-    }
-}
-
-/// Waits until `primary` has committed another entry, because the members that this machine does not reach may have replaced it. Even an
-/// idle set has such an entry, because a checkpoint contains the entry that follows its state.
-fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
-    let id = primary.id();
-    set.wait(READY_TIMEOUT, |set| {
-        let now = set.contact(id)?;
-        if now.leads() && now.said.passed > primary.said.passed {
-            return Ok(Step::Done(()));
-        }
-        Ok(Step::Waits(format!(
-            "no majority confirms that member {id} still leads, so the checkpoint may lack acknowledged requests: repeat the command"
-        )))
-    })
 }
 
 /// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary copies a secondary's.
@@ -292,31 +250,5 @@ impl BackupArgs {
         newest.ok_or_else(|| {
             "no member that takes commands from here has a checkpoint of a sound state".to_owned()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_covers_what_the_successor_of_a_deposed_primary_has_acknowledged() {
-        let [deposed, successor, secondary] = [1, 2, 3].map(MemberId::from_number);
-        let primary = Primary::Legacy(deposed, Decree(5));
-        for (member, unready, passed, expected) in [
-            (successor, "it lags", 9, 9),
-            (secondary, "", 8, 8),
-            (secondary, "", 4, 5),
-            (secondary, "it differs", 9, 5),
-        ] {
-            let said = Description {
-                member,
-                primary: successor,
-                passed: Decree(passed),
-                unready: unready.to_owned(),
-                ..Description::default()
-            };
-            assert_eq!(last_acknowledged(&primary, std::iter::once(&said)), Decree(expected));
-        }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
-use rsl_core::types::{MemberId, SetId};
+use rsl_core::types::{Ballot, MemberId, SetId};
 use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
 
@@ -23,6 +23,19 @@ const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
+/// What messages say of a primary that may have been replaced.
+pub(super) const UNCONFIRMED: &str = "says that it leads, but no majority follows it";
+
+/// Adds to what a command waits for why these members are not ready, in the words of their `/readyz`.
+pub(super) fn with_reasons<'a>(
+    what: impl std::fmt::Display,
+    members: impl IntoIterator<Item = &'a Contact>,
+) -> String {
+    let unready = members.into_iter().filter(|member| !member.said.unready.is_empty());
+    let reasons =
+        unready.map(|member| format!("member {} is not ready: {}", member.id(), member.said.unready));
+    std::iter::once(what.to_string()).chain(reasons).collect::<Vec<_>>().join("; ")
+}
 
 /// A replica has not answered a request, so it may or may not have carried it out.
 pub(super) struct Unanswered(pub(super) String);
@@ -58,6 +71,8 @@ pub(super) struct Contact {
     pub(super) said: Description,
     /// The identity of its set, if it has announced one. Only [`Contact::at`] asks for that.
     pub(super) set: Option<SetId>,
+    /// The ballot under which a majority follows it. Only [`Contact::confirmed`] asks for that.
+    pub(super) ballot: Option<Ballot>,
 }
 
 impl Place {
@@ -69,7 +84,12 @@ impl Place {
     }
 
     fn contact(self) -> Result<Contact, String> {
-        Ok(Contact { said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?, place: self, set: None })
+        Ok(Contact {
+            said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?,
+            place: self,
+            set: None,
+            ballot: None,
+        })
     }
 }
 
@@ -101,6 +121,30 @@ impl Contact {
     /// Asks the replica to describe itself again.
     pub(super) fn again(&self) -> Result<Contact, String> {
         self.place.clone().contact()
+    }
+
+    /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for a
+    /// while. A release before 1.3.0 only repeats its claim, and then the result has no `ballot`.
+    pub(super) fn confirmed(&self) -> Result<Contact, String> {
+        let id = self.id();
+        let asked = self.place.with(|way| admin::ask(way, &Request::Leadership, 2 * QUERY_TIMEOUT));
+        let answer = asked.map_err(|error| format!("the primary is member {id}: {error}"))?.0;
+        let is_earlier = matches!(answer, Answer::Description(_));
+        let now = match answer {
+            Answer::Leadership(found) => {
+                Contact { said: found.description, ballot: found.ballot, ..self.clone() }
+            }
+            Answer::Description(said) => Contact { said: *said, ballot: None, ..self.clone() },
+            Answer::Failed(why) => return Err(format!("member {id}: {why}")),
+            _ => return Err(format!("member {id} gives an answer of another kind")),
+        };
+        if now.id() != id || !now.leads() {
+            Err(with_reasons(format_args!("member {id} no longer leads"), [&now]))
+        } else if now.ballot.is_some() || is_earlier {
+            Ok(now)
+        } else {
+            Err(with_reasons(format_args!("member {id} {UNCONFIRMED}"), [&now]))
+        }
     }
 
     pub(super) const fn id(&self) -> MemberId {

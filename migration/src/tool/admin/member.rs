@@ -1,7 +1,7 @@
-//! `rsl member` and `rsl transfer`.
+//! `rsl member`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use rsl_core::node::{check_list, is_met, is_same_place};
@@ -13,17 +13,14 @@ use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
 use super::contact::{Contact, RUNS_LEGACY};
-use super::relocate::check_moves;
-use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
+use super::earlier::{check_moves, works_by_its_own_word};
+use super::set::{Primary, Set, Step};
 use super::wish::{fulfil, refusal};
 use super::{Common, Done, line, member_id};
 use crate::common::member::Member;
 use crate::common::text_input::values::warn_about;
 use crate::tool::ask::host;
 
-/// How long a member may take to become primary, and the pause before it is asked again.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
-const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The advice after a forced change, when the removed members may still have the only copies of the data.
 const KEEP_FORMER: &str = "keep former members running until `rsl member list` shows a primary";
 
@@ -333,16 +330,6 @@ fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
     })
 }
 
-fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
-    let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
-    match set.contact(id) {
-        Ok(member) if member.said.unready.is_empty() => Step::Done(()),
-        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.said.unready)),
-        Err(_) if works() => Step::Done(()),
-        Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
-    }
-}
-
 fn changed(set: &Set, text: impl std::fmt::Display) -> Done {
     let members: Vec<Value> = set.members.nodes.iter().map(entry).collect();
     Done(line(text), json!({ "configuration": set.configuration, "members": members }))
@@ -364,7 +351,10 @@ fn entry(node: &Node) -> Value {
 
 fn list(set: &mut Set) -> Done {
     let all = set.survey();
-    let primary = all.values().flatten().find(|contact| contact.leads()).map(|contact| contact.said.clone());
+    let claimants = all.values().flatten().filter(|contact| contact.leads());
+    let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed())).collect();
+    let confirmed = claims.values().flatten().min_by_key(|contact| contact.ballot.is_none());
+    let primary = confirmed.map(|contact| contact.said.clone());
     let legacy = primary.is_none().then(|| set.legacy_primary(all.values().flatten())).flatten();
     let mut table = Table::new();
     table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
@@ -375,6 +365,9 @@ fn list(set: &mut Set) -> Done {
         let (decree, is_ready, state) = match (&all[&node.id], acknowledged) {
             (Ok(contact), _) if !contact.said.unready.is_empty() => {
                 (Some(contact.said.accepted), false, contact.said.unready.clone())
+            }
+            (Ok(contact), _) if let Some(Err(why)) = claims.get(&node.id) => {
+                (Some(contact.said.accepted), false, why.clone())
             }
             (Ok(contact), _) => (
                 Some(contact.said.accepted),
@@ -413,112 +406,9 @@ fn list(set: &mut Set) -> Done {
     Done(text, fields)
 }
 
-/// Make a named member the primary of a running set.
-///
-/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or at that member. Exit
-/// code 0: it leads; 1: it does not.
-#[derive(Debug, clap::Args)]
-pub(crate) struct TransferArgs {
-    #[command(flatten)]
-    common: Common,
-    /// The id of the next primary.
-    #[arg(value_parser = member_id)]
-    id: MemberId,
-}
-
-impl TransferArgs {
-    pub(crate) fn run(self) -> ExitCode {
-        let (id, mut asked) = (self.id, None::<Instant>);
-        self.common.run("transfer", |set| {
-            set.wait(TRANSFER_TIMEOUT, |set| {
-                let next = set.contact(id);
-                if next.as_ref().is_ok_and(|next| next.leads()) {
-                    let all = set.survey();
-                    let legacy = set.legacy_statuses(&all);
-                    let primary_of = |member: MemberId| match all.get(&member)? {
-                        Ok(contact) => Some(contact.said.primary),
-                        // A legacy member names no primary, but the ballot of its newest log entry does.
-                        Err(_) => legacy
-                            .iter()
-                            .find(|status| status.header.member == member)
-                            .map(|status| status.header.ballot.member),
-                    };
-                    return Ok(confirm_primary(&set.members, id, primary_of));
-                }
-                let primary = next.as_ref().map(|next| next.said.primary).ok();
-                if asked.is_none_or(|at| at.elapsed() >= TRANSFER_RETRY_INTERVAL) {
-                    if !set.node(id)?.is_voting() {
-                        return Err(format!("member {id} has no vote: promote it first"));
-                    }
-                    if next.is_err() && set.legacy_status(id).is_some() {
-                        return match set.any_primary()? {
-                            Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
-                            Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
-                                "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
-                            )),
-                        };
-                    }
-                    if let Some((primary, _)) = set.legacy_primary(next.iter()) {
-                        return Err(under_legacy(primary));
-                    }
-                    match next {
-                        Ok(next) if !next.said.unready.is_empty() => {
-                            return Ok(Step::Waits(format!(
-                                "member {id} is not ready: {}",
-                                next.said.unready
-                            )));
-                        }
-                        Ok(next) if next.takes_commands().is_ok() => {
-                            drop(next.command(&Request::Transfer(id))?)
-                        }
-                        _ => set.command_primary(&Request::Transfer(id))?,
-                    }
-                    asked = Some(Instant::now());
-                }
-                if let Some(Err(why)) =
-                    primary.filter(|primary| set.node(*primary).is_ok()).map(|primary| set.contact(primary))
-                {
-                    return Ok(Step::Waits(format!("the primary has not handed over: {why}")));
-                }
-                Ok(Step::Waits(format!(
-                    "member {id} has not taken over: it is down, is busy, or its application declines to lead"
-                )))
-            })?;
-            Ok(Done(line(format_args!("member {id} is the primary")), json!({ "primary": id.to_string() })))
-        })
-    }
-}
-
-/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member without an answer does not count
-/// against the claim, because this machine may not reach it.
-fn confirm_primary(
-    members: &MemberSet,
-    id: MemberId,
-    primary_of: impl Fn(MemberId) -> Option<MemberId>,
-) -> Step<()> {
-    if members.has_majority(|member| primary_of(member).is_none_or(|primary| primary == id)) {
-        Step::Done(())
-    } else {
-        Step::Waits(format!("member {id} says that it leads, but no majority follows it"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_primary_that_the_others_have_left_ends_no_transfer() {
-        let nodes = ["1@a:4000", "2@b:4000", "3@c:4000"].map(|text| new_member(text).unwrap());
-        let [first, second, _] = nodes.each_ref().map(|node| node.id);
-        let members = MemberSet { nodes: nodes.to_vec(), ..MemberSet::default() };
-        for (of_others, is_done) in
-            [(Some(first), true), (None, true), (Some(second), false), (Some(MemberId::EMPTY), false)]
-        {
-            let primary_of = |member| if member == first { Some(first) } else { of_others };
-            assert_eq!(matches!(confirm_primary(&members, first, primary_of), Step::Done(())), is_done);
-        }
-    }
 
     #[test]
     fn a_new_member_has_an_address_or_a_name() {

@@ -5,13 +5,14 @@
 mod backup;
 mod check;
 mod contact;
+mod earlier;
 mod member;
-mod relocate;
 mod repair;
 mod restore;
 mod savers;
 mod set;
 mod skip;
+mod transfer;
 mod wish;
 
 use std::process::ExitCode;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 
 pub(crate) use backup::{BackupArgs, CheckpointArgs};
 pub(crate) use check::CheckArgs;
-pub(crate) use member::{MemberArgs, TransferArgs};
+pub(crate) use member::MemberArgs;
 pub(crate) use repair::{ChooseStateArgs, ResetTimeArgs, TakeStateArgs};
 pub(crate) use restore::RestoreArgs;
 use set::Set;
@@ -31,6 +32,7 @@ use crate::common::output;
 use crate::common::text_input::values::{duration, member_id};
 use crate::common::tls::TlsArgs;
 pub(crate) use skip::SkipArgs;
+pub(crate) use transfer::TransferArgs;
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 

@@ -8,6 +8,7 @@ use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Findings, Request};
 use serde_json::json;
 
+use super::contact::with_reasons;
 use super::set::{Set, Step};
 use super::{Common, Done, line, member_id};
 
@@ -207,6 +208,8 @@ pub(crate) struct ResetTimeArgs {
     common: Common,
 }
 
+const PRIMARY_CHANGED: &str = "the primary has changed meanwhile: repeat the command";
+
 impl ResetTimeArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.common.run("reset-time", |set| {
@@ -215,16 +218,18 @@ impl ResetTimeArgs {
             // A primary that keeps its role commits its requests in order.
             let asked = before.again()?;
             set.wait(set.timeout, |_| match before.again()? {
-                now if !now.leads() => {
-                    Err("the primary has changed meanwhile: repeat the command".to_owned())
-                }
+                now if !now.leads() => Err(PRIMARY_CHANGED.to_owned()),
                 // Under load the request may have waited for a later entry than that.
                 now if now.said.passed >= asked.said.accepted.max(before.said.passed.next())
                     && !now.findings()?.is_time_ahead =>
                 {
-                    Ok(Step::Done(()))
+                    match now.confirmed() {
+                        Ok(now) if now.ballot == before.ballot => Ok(Step::Done(())),
+                        Ok(_) => Err(PRIMARY_CHANGED.to_owned()),
+                        Err(why) => Ok(Step::Waits(why)),
+                    }
                 }
-                _ => Ok(Step::Waits("the new time is not committed yet".to_owned())),
+                now => Ok(Step::Waits(with_reasons("the new time is not committed yet", [&now]))),
             })?;
             Ok(Done("the time of the set is that of a majority of its clocks".to_owned(), json!({})))
         })

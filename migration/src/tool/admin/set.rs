@@ -1,43 +1,27 @@
 //! A running set as the commands see it: its members, its primary, and waiting for either.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
-use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::Request;
 
-use super::contact::{Contact, RUNS_LEGACY, legacy_status};
+use super::contact::{Contact, RUNS_LEGACY, with_reasons};
 use crate::common::output;
 use crate::tool::ask::{for_all, learn_address};
 
 /// The pause between two polls, and between two lines of progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for a primary.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The roles in a status response [WIRE-96].
-pub(super) const PRIMARY: u32 = 1;
-pub(super) const SECONDARY: u32 = 2;
 
 /// The primary of a set.
 pub(super) enum Primary {
     Ours(Box<Contact>),
     /// A primary that takes no commands, with its newest accepted decree.
     Legacy(MemberId, Decree),
-}
-
-impl Primary {
-    /// A decree up to which the log contains every acknowledged request.
-    pub(super) fn acknowledged(&self) -> Decree {
-        match self {
-            Primary::Ours(contact) => contact.said.passed,
-            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the accepted one is committed.
-            Primary::Legacy(_, accepted) => *accepted,
-        }
-    }
 }
 
 /// Why a command that needs the primary is refused.
@@ -138,51 +122,6 @@ impl Set {
         *identity.get_or_init(|| named.set.or_else(at_its_address))
     }
 
-    /// The status of a member that answers and takes no commands.
-    pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
-        // The named replica takes commands, and may not be reachable at its address from here.
-        let node = self.members.get(id).filter(|_| id != self.named.id())?;
-        legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
-    }
-
-    /// The statuses of the legacy members in a [survey](Self::survey). Silent members are not asked again, because that would double the
-    /// wait for them.
-    pub(super) fn legacy_statuses(
-        &self,
-        all: &BTreeMap<MemberId, Result<Contact, String>>,
-    ) -> Vec<StatusResponse> {
-        all.iter()
-            .filter(|(_, contact)| contact.as_ref().is_err_and(|why| why.contains(RUNS_LEGACY)))
-            .filter_map(|(id, _)| self.legacy_status(*id))
-            .collect()
-    }
-
-    /// The legacy primary that one of these members follows. A primary's own status is not enough, because a deposed one keeps the role.
-    pub(super) fn legacy_primary<'a>(
-        &self,
-        members: impl Iterator<Item = &'a Contact>,
-    ) -> Option<(MemberId, Decree)> {
-        let followed: BTreeSet<MemberId> = members.map(|member| member.said.primary).collect();
-        let statuses = followed.into_iter().filter_map(|id| self.legacy_status(id));
-        let newest =
-            statuses.filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
-        Some((newest.header.member, newest.header.decree))
-    }
-
-    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is its secondary or itself.
-    fn primary_of_legacy_set(&self) -> Option<(MemberId, Decree)> {
-        let statuses =
-            for_all(&self.members.nodes, |node| self.legacy_status(node.id).ok_or_else(String::new));
-        let current =
-            || statuses.iter().flatten().filter(|status| status.header.configuration >= self.configuration);
-        let works = |id| {
-            current().any(|status| status.header.member == id && matches!(status.state, PRIMARY | SECONDARY))
-        };
-        let primary =
-            current().filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
-        self.members.has_majority(works).then_some((primary.header.member, primary.header.decree))
-    }
-
     pub(super) const fn named(&self) -> MemberId {
         self.named.id()
     }
@@ -222,21 +161,18 @@ impl Set {
     pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
         self.wait(ELECTION_TIMEOUT, |set| {
             // The last known primary is asked first, which avoids waiting for members that are down.
-            if let Some(last) = set
-                .contact(set.led)
-                .ok()
-                .filter(|last| last.leads() && last.said.configuration >= set.configuration)
-            {
-                set.learn_from(&last);
-                return Ok(Step::Done(Primary::Ours(Box::new(last))));
+            let last = set.contact(set.led).ok().filter(Contact::leads);
+            let mut doubt = None;
+            if let Some(primary) = set.first_confirmed(&last, &mut doubt) {
+                return Ok(Step::Done(Primary::Ours(Box::new(primary))));
             }
             let all = set.survey();
+            let is_other = |other: &&Contact| last.as_ref().is_none_or(|last| last.id() != other.id());
+            if let Some(primary) = set.first_confirmed(all.values().flatten().filter(is_other), &mut doubt) {
+                return Ok(Step::Done(Primary::Ours(Box::new(primary))));
+            }
             let current =
                 || all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
-            if let Some(primary) = current().find(|contact| contact.leads()) {
-                set.led = primary.id();
-                return Ok(Step::Done(Primary::Ours(Box::new(primary.clone()))));
-            }
             if let Some((id, accepted)) = set
                 .legacy_primary(current())
                 .or_else(|| all.values().all(Result::is_err).then(|| set.primary_of_legacy_set())?)
@@ -251,9 +187,32 @@ impl Set {
                 None if all.values().all(Result::is_err) => {
                     "no member takes commands, and none says yet that it leads".to_owned()
                 }
-                None => "the set has no primary; `rsl member list` says why".to_owned(),
+                None => doubt.unwrap_or_else(|| with_reasons("the set has no primary", current())),
             }))
         })
+    }
+
+    /// The first of these members that claims to lead the newest configuration, and is
+    /// [confirmed](Contact::confirmed). `doubt` gets the reason why a claim has failed.
+    fn first_confirmed<'a>(
+        &mut self,
+        members: impl IntoIterator<Item = &'a Contact>,
+        doubt: &mut Option<String>,
+    ) -> Option<Contact> {
+        let newest = self.configuration;
+        for member in
+            members.into_iter().filter(|member| member.leads() && member.said.configuration >= newest)
+        {
+            match member.confirmed() {
+                Ok(primary) => {
+                    self.led = primary.id();
+                    self.learn_from(&primary);
+                    return Some(primary);
+                }
+                Err(why) => *doubt = Some(why),
+            }
+        }
+        None
     }
 
     /// Sends a request to the primary, and repeats it if the primary changes.

@@ -5,13 +5,14 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::node::is_met;
-use rsl_core::types::MemberSet;
+use rsl_core::types::{MemberId, MemberSet};
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
 
-use super::contact::{Contact, Unanswered};
-use super::relocate::check_moves;
-use super::set::{Set, Step, under_legacy};
+use super::contact::{Contact, Unanswered, with_reasons};
+use super::earlier::check_moves;
+use super::set::{PROGRESS_INTERVAL, Set, Step, under_legacy};
+use crate::tool::ask::{for_all, learn_address};
 
 /// Submits the edit as a wish, and returns when the members match it.
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
@@ -29,7 +30,35 @@ pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
     fulfilled
 }
 
-fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle) -> Step<T> {
+/// Asks the members that a change waits for to describe themselves. `source` has reported the obstacle.
+fn awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
+    let ids = match obstacle {
+        Obstacle::CatchUp(ids) | Obstacle::NoMajority(ids) | Obstacle::NoSuccessor(ids) => &ids[..],
+        _ => &[source],
+    };
+    for_all(ids, |id| set.contact(*id)).into_iter().flatten().collect()
+}
+
+/// Fails if `member` hears no primary because it has moved, and no other member has taken its move.
+fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
+    let id = member.id();
+    if member.said.unready.is_empty() {
+        return Ok(());
+    }
+    let Ok(primary) = set.primary() else { return Ok(()) };
+    let Some(listed) = primary.said.members.get(id).map(learn_address) else { return Ok(()) };
+    let follows = primary.said.followers.iter().any(|(follower, _)| *follower == id);
+    if primary.id() == id || follows || Contact::at(&listed).is_ok_and(|found| found.id() == id) {
+        return Ok(());
+    }
+    Err(format!(
+        "member {id} does not answer at its listed address {listed}, and the others have not taken this command from it: run \
+         the command on the machine of another member, such as {}",
+        primary.id()
+    ))
+}
+
+fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step<T> {
     let stage = match obstacle {
         Obstacle::Checkpoint => 1,
         Obstacle::CatchUp(_) => 2,
@@ -37,8 +66,9 @@ fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle) -> Step<T> {
         _ => 0,
     };
     bar.set_position(bar.position().max(stage));
-    bar.set_message(super::line(obstacle));
-    Step::Waits(obstacle.to_string())
+    let why = with_reasons(obstacle, awaited);
+    bar.set_message(super::line(&why));
+    Step::Waits(why)
 }
 
 /// A member that accepts a wish from this machine. The named member comes first, because it may have a local socket.
@@ -79,7 +109,13 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
         is_repeated = true;
         match answer {
             Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
-            Ok((Answer::Waits(obstacle), _)) => Ok(waits(bar, last_obstacle.insert(obstacle))),
+            Ok((Answer::Waits(obstacle), _)) => {
+                if obstacle == Obstacle::NoPrimary {
+                    check_listed(set, &member)?;
+                }
+                let members = awaited(set, &obstacle, member.id());
+                Ok(waits(bar, last_obstacle.insert(obstacle), &members))
+            }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
             // An earlier request for this edit may have removed the member, which then refuses the repeated one.
             Ok((Answer::Failed(why), _)) => member
@@ -126,6 +162,8 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
     let voters = MemberSet { nodes: last.members.voters().cloned().collect(), ..MemberSet::default() };
     let is_cancelled = *edit == Edit::Cancel
         || (matches!(edit, Edit::Set(_)) && last.wanted.is_none() && is_met(&voters, edit));
+    let mut members = Vec::new();
+    let mut asked_at = Instant::now();
     let watched = set.wait(set.timeout, |set| {
         set.learn(last.configuration, &last.members);
         if is_cancelled {
@@ -143,7 +181,13 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
             source = ids().skip_while(|id| *id != source).skip(1).chain(ids()).next().unwrap_or(source);
         }
         last = news.unwrap_or_else(|| last.clone());
-        Ok(waits(bar, last.obstacle.as_ref().unwrap_or(&Obstacle::Changing)))
+        let obstacle = last.obstacle.as_ref().unwrap_or(&Obstacle::Changing);
+        // A member that is down can take seconds, so they are not asked at every poll.
+        if asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
+            members = awaited(set, obstacle, source);
+            asked_at = Instant::now();
+        }
+        Ok(waits(bar, obstacle, &members))
     });
     watched.map_err(|why| {
         format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change")

@@ -317,7 +317,7 @@ fn at_a_primary_that_legacy_members_have_left(command: &str, words: &[&str]) -> 
 #[test]
 fn a_checkpoint_covers_what_a_legacy_successor_has_acknowledged() {
     let result = at_a_primary_that_legacy_members_have_left("checkpoint", &["--on", "101"]);
-    assert_has(&result.unwrap_err(), "member 101 has not saved yet");
+    assert_has(&result.unwrap_err(), "no majority follows it");
 }
 
 /// The tool cannot tell members that are down from members that continue behind a partition.
@@ -392,10 +392,12 @@ fn a_member_that_was_never_heard_may_be_a_legacy_member() {
 #[test]
 fn the_timeout_ends_the_wait_for_the_answer_to_a_change() {
     let extra = ["--admin", "socket", "--heartBeatIntervalSec", "7", "--electionDelaySec", "30"];
-    let mut set = Plan::new(2, &extra).start(&ours());
+    let mut set = Plan::new(3, &extra).start(&ours());
     let primary = set.write();
-    set.cluster.kill(1 - primary);
-    let (named, id) = (set.dir(primary), &set.members[1 - primary].id);
+    set.agreed(1);
+    set.cluster.kill((primary + 1) % 3);
+    let named = set.dir(primary);
+    let id = &set.members[(primary + 2) % 3].id;
     let why = rsl(&["member", "remove", text(&named), id, "--timeout", "1s"]).unwrap_err();
     assert_has(&why, "has not answered, so the result is not known");
 }

@@ -3,7 +3,9 @@
 #![cfg(unix)]
 
 mod beside_legacy;
+mod leadership;
 mod members;
+mod moves;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};

@@ -9,6 +9,7 @@ use super::server::{LearnSettings, LearnSource};
 use super::transfer_limit::TransferLimit;
 use crate::address::real_ip;
 use crate::admin::{Caller, Requester};
+use crate::deliver::not_named;
 use crate::lane::{LaneStream, Lanes};
 use crate::tls::Session;
 use crate::wire::{LaneAddress, Message, admin, lane_trailer};
@@ -18,7 +19,6 @@ pub(super) const CHUNK: usize = 128 * 1024;
 
 /// A request on the learn port, from a member or from an administration tool.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one for each connection")]
 pub(super) enum Request {
     Member(Message),
     Tool(admin::Request),
@@ -90,6 +90,12 @@ pub(super) fn answer(
     let message = match request {
         Request::Member(message) => message,
         Request::Tool(request) => {
+            if let admin::Request::OwnMove { sender, .. } = request
+                && source.tls().checks_members()
+                && tls.as_ref().is_some_and(|session| !session.names(*sender))
+            {
+                return Err(not_named(*sender));
+            }
             return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
         }
     };

@@ -2,6 +2,7 @@
 //! of `RSLADMIN`, a length of four bytes, a byte for the kind, and the fields of that kind.
 
 mod description;
+mod findings;
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -9,10 +10,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
-use super::parcel::{Body as _, Field, bodies};
-use super::{DecodeError, EncodeError, Obstacle, ServiceReport};
+use super::parcel::{Field, bodies};
+use super::{DecodeError, EncodeError, Obstacle};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
-pub use description::Description;
+pub use description::{Description, Leadership};
+pub use findings::Findings;
 
 /// The first bytes of every request and answer. No other message of the learn port begins with them.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
@@ -105,6 +107,17 @@ pub enum Request {
     UncheckedBackup(u32),
     /// Asks how many bytes of checkpoints the replica has written since it started. Needs no permission.
     WrittenBytes,
+    /// Asks for the replica's [`Leadership`]. Needs no permission. It is encoded as a `Describe` with a
+    /// field, so releases before 1.3.0 answer with a [`Description`].
+    Leadership,
+    /// A member passes on an operator's order to move it, and is answered as for a `Wish`. The receiver first
+    /// sends the request back to the new address, where [`Answer::Done`] confirms the order.
+    OwnMove {
+        /// The member that sends the request.
+        sender: MemberId,
+        /// The new entry of the member that has moved.
+        moved: Node,
+    },
 }
 
 /// One change of the members.
@@ -157,6 +170,8 @@ pub enum Answer {
     Waits(Obstacle),
     /// The request to change the members has ended without success, for this reason.
     Refused(Obstacle),
+    /// The answer to [`Request::Leadership`].
+    Leadership(Box<Leadership>),
 }
 
 bodies! {
@@ -171,30 +186,6 @@ bodies! {
         /// What the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
     }
-}
-
-/// A replica's report of what it has executed, and of the differences that it has found between members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Findings {
-    /// Pairs of a decree and the replica's running checksum of all requests up to that decree, in ascending order.
-    pub requests: Vec<(Decree, u64)>,
-    /// The report of the replica's application, if that application is a `Replicated`.
-    pub service: Option<ServiceReport>,
-    /// Whether the member's build of the service can compute a digest.
-    pub has_digest: bool,
-    /// The differences that the replica has found, one on each line.
-    pub differences: String,
-    /// True if the replica has stopped because of a difference that is listed in `differences`.
-    pub has_stopped: bool,
-    /// The replica waits for an operator's repair to end.
-    pub is_under_repair: bool,
-    /// True if the replica has identified the first command for which the members' answers differ.
-    pub knows_position: bool,
-    /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
-    pub is_time_ahead: bool,
-    /// The version and commit of the replica's library. Empty if the replica runs release 1.0.0.
-    pub release: String,
 }
 
 /// The size of the request or answer that begins with `head`.
@@ -261,6 +252,14 @@ fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(String::from_utf8_lossy(&reader.take("text", length)?).into_owned())
 }
 
+fn nodes(reader: &mut Reader<'_>) -> Result<Vec<Node>, DecodeError> {
+    Ok(reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes)
+}
+
+fn node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
+    nodes(reader)?.pop().ok_or(DecodeError::BadLength(0))
+}
+
 impl Edit {
     const fn kind(&self) -> u8 {
         match self {
@@ -288,8 +287,6 @@ impl Edit {
     }
 
     fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Edit, DecodeError> {
-        let nodes = |reader: &mut Reader<'_>| Ok(reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes);
-        let node = |reader: &mut Reader<'_>| nodes(reader)?.pop().ok_or(DecodeError::BadLength(0));
         Ok(match kind {
             2 => Edit::Add(node(reader)?),
             3 => Edit::Promote(reader.member_id(LAYOUT)?),
@@ -341,6 +338,11 @@ impl Request {
                 out.put_slice(&[(*is_repeated).into(), edit.kind()]);
                 edit.put(out)
             }),
+            Request::Leadership => field_frame(1, &true),
+            Request::OwnMove { sender, moved } => frame(32, |out| {
+                put_member_id(*sender, LAYOUT, out)?;
+                Edit::Move(moved.clone()).put(out)
+            }),
             Request::Wanted => frame(18, |_| Ok(())),
             Request::Resume(offset) => field_frame(19, offset),
             Request::UncheckedBackup(pause_ms) => field_frame(30, pause_ms),
@@ -389,7 +391,9 @@ impl Request {
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
+            1 if bool::read(&mut reader).unwrap_or_default() => Request::Leadership,
             1 => Request::Describe,
+            32 => Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: node(&mut reader)? },
             2..=4 | 14..=16 => {
                 Request::Change { force: reader.u8("force")? != 0, edit: Edit::read(kind, &mut reader)? }
             }
@@ -443,6 +447,7 @@ impl Answer {
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         match self {
             Answer::Description(description) => frame(1, |out| description.put(out)),
+            Answer::Leadership(leadership) => frame(31, |out| leadership.put(out)),
             Answer::Done => frame(2, |_| Ok(())),
             Answer::NotPrimary => frame(3, |_| Ok(())),
             Answer::Failed(why) => frame(4, |out| {
@@ -482,6 +487,7 @@ impl Answer {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
             1 => Answer::Description(Box::new(Description::read(&mut reader)?)),
+            31 => Answer::Leadership(Box::new(Leadership::read(&mut reader)?)),
             2 => Answer::Done,
             3 => Answer::NotPrimary,
             4 => Answer::Failed(text(&mut reader)?),
@@ -501,49 +507,6 @@ impl Answer {
             10 => Answer::Refused(Field::read(&mut reader)?),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
-    }
-}
-
-/// The fields that were added to `ServiceReport` after release 1.1.0.
-const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
-
-impl Findings {
-    fn put(&self, out: &mut BytesMut) {
-        self.requests.put(out);
-        put_text(&self.differences, out);
-        [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
-        out.put_u8(self.service.is_some().into());
-        self.service.iter().for_each(|report| report.put_without(LATER_FIELDS, out));
-        [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
-        put_text(&self.release, out);
-        if let Some(report) = self.service.as_ref().filter(|report| report.state.is_some()) {
-            report.state.put(out);
-            report.checked.put(out);
-            report.failed_digest.put(out);
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
-        let mut findings = Findings {
-            requests: Field::read(reader)?,
-            differences: text(reader)?,
-            has_digest: Field::read(reader)?,
-            has_stopped: Field::read(reader)?,
-            is_under_repair: Field::read(reader)?,
-            service: (reader.u8("presence of a report")? != 0)
-                .then(|| ServiceReport::read_without(LATER_FIELDS, reader))
-                .transpose()?,
-            // An answer from release 1.0.0 ends here, so the following fields are optional.
-            knows_position: Field::read(reader).unwrap_or_default(),
-            is_time_ahead: Field::read(reader).unwrap_or_default(),
-            release: text(reader).unwrap_or_default(),
-        };
-        if let Some(report) = &mut findings.service {
-            report.state = Field::read(reader)?;
-            report.checked = Field::read(reader)?;
-            report.failed_digest = Field::read(reader)?;
-        }
-        Ok(findings)
     }
 }
 

@@ -63,6 +63,9 @@ fn line(sender: &Requester, request: &Request) -> String {
             format!("{}{}", change(edit), if *force { ", by force" } else { "" })
         }
         Request::Wish { edit, .. } => change(edit),
+        Request::OwnMove { moved, .. } => {
+            format!("{}, for the operator there", change(&Edit::Move(moved.clone())))
+        }
         Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
         Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
         Request::CopyCheckpoint(decree) => format!("copy a checkpoint of decree {decree}"),

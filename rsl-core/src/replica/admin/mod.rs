@@ -2,6 +2,7 @@
 
 mod audit;
 mod keep_alive;
+mod own_move;
 
 pub(crate) use keep_alive::RETURN;
 
@@ -14,14 +15,14 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::engine::Event;
 use crate::net::admin::{Caller, Requester};
-use crate::node::{Order, Recipient, Wish, WishState};
+use crate::node::{Order, Recipient, Wish, WishState, named_by};
 use crate::replica::api::{ChangeRefused, Check, Replica, ReplicaHost};
 use crate::replica::files::Files;
-use crate::replica::shared::{Cookie, LoopMessage, Refused};
+use crate::replica::shared::{self, Cookie, LoopMessage, Reading, Refused};
 use crate::settings::Admin;
-use crate::types::MemberId;
+use crate::types::{MemberId, Node};
 use crate::wire::Obstacle;
-use crate::wire::admin::{Answer, Description, Edit, Request};
+use crate::wire::admin::{Answer, Description, Edit, Leadership, Request};
 use audit::Audit;
 
 /// The name of the local socket in the member directory.
@@ -32,6 +33,10 @@ const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the `rsl` tool what blocks the
 /// change, and the tool retries.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a member waits for a word of the primary before it passes on its own move.
+const OWN_MOVE_DELAY: Duration = Duration::from_secs(1);
+/// How long a primary waits for a majority to confirm it. That allows for one repeat of a lost query.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
@@ -43,6 +48,8 @@ pub(crate) struct Administration {
     files: Arc<Files>,
     /// Held during a change of the members, because each change must start from the result of the previous change.
     changing: Mutex<()>,
+    /// The new entry that an operator has ordered for this member, while it is passed on to another one.
+    ordered_move: Mutex<Option<Node>>,
     /// Each administrative command holds a read lock until its reply is written. A stopping replica takes the write lock to wait for these
     /// replies.
     answering: RwLock<()>,
@@ -67,6 +74,7 @@ impl Administration {
             replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
+            ordered_move: Mutex::default(),
             answering: RwLock::default(),
             audit: Audit::default(),
             last_transfer: keep_alive::LastTransfer::default(),
@@ -107,6 +115,14 @@ impl Administration {
                     into,
                 );
             }
+            Request::Leadership => {
+                let leadership = self.leadership().map(Box::new);
+                return send(
+                    &leadership.map_or_else(|| failed(Refused::ShuttingDown), Answer::Leadership),
+                    into,
+                );
+            }
+            Request::OwnMove { moved, .. } => return send(&self.answer_move(request, moved, sender), into),
             Request::Resume(offset) => return self.last_transfer.resume(&sender.name, *offset, into),
             Request::Wanted => return send(&self.wanted(), into),
             Request::WrittenBytes => return send(&Answer::WrittenBytes(self.files.written_bytes()), into),
@@ -203,6 +219,23 @@ impl Administration {
         }
     }
 
+    /// Runs the round of a consistent read, if this replica is primary. It does not wait for the application,
+    /// because an operator must be able to replace a primary whose application hangs.
+    fn leadership(&self) -> Option<Leadership> {
+        let term = || {
+            let status = self.replica.status().filter(|status| status.is_primary)?;
+            Some((status.configuration, status.promised))
+        };
+        let before = term();
+        let (asker, found) = mpsc::channel();
+        let is_confirmed = before.is_some()
+            && self.replica.ask_for_read(shared::Answer::Index(asker), CONFIRMATION_TIMEOUT).is_ok()
+            && found.recv_timeout(CONFIRMATION_TIMEOUT).is_ok();
+        let description = self.describe()?;
+        let ballot = if is_confirmed && term() == before { before.map(|(_, ballot)| ballot) } else { None };
+        Some(Leadership { description, ballot })
+    }
+
     fn describe(&self) -> Option<Description> {
         let (shared, reading) = (self.replica.run(), self.replica.ask(LoopMessage::Metrics)?);
         let (configuration, members) = self.replica.configuration();
@@ -211,6 +244,7 @@ impl Administration {
         let votes = status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < lately);
         let is_tls = shared.config.admin == Some(Admin::Tls);
         let socket = self.socket().map(|path| path.to_string_lossy().into_owned());
+        let reasons = Reading::at_once(&shared).stall().into_iter().chain(reading.unready.clone());
         Some(Description {
             member: shared.node.id,
             configuration,
@@ -219,7 +253,7 @@ impl Administration {
             accepted: status.accepted.decree,
             passed: status.passed,
             checkpoint: status.log_range.checkpointed_decree,
-            unready: reading.unready.clone().unwrap_or_default(),
+            unready: reasons.collect::<Vec<_>>().join("; "),
             admin: if is_tls { "tls".to_owned() } else { socket.unwrap_or_default() },
             followers: votes.map(|(member, vote)| (*member, vote.decree)).collect(),
         })
@@ -254,9 +288,11 @@ impl Administration {
             Err(why) => return failed(why),
             Ok(()) => {}
         }
-        // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to confirm a step of the change.
-        let timeout = (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE);
-        let (until, mut obstacle) = (Instant::now() + timeout, Obstacle::Changing);
+        let begun = Instant::now();
+        let until = begun + self.wish_timeout();
+        let mut obstacle = Obstacle::Changing;
+        let mut may_move_itself =
+            matches!(edit, Edit::Move(_) | Edit::Set(_)) && named_by(edit).contains(&self.replica.node().id);
         while let Some(state) =
             until.checked_duration_since(Instant::now()).and_then(|left| states.recv_timeout(left).ok())
         {
@@ -266,8 +302,22 @@ impl Administration {
                 WishState::Refused(why) => return Answer::Refused(why),
                 WishState::Invalid(why) => return Answer::Failed(why),
             }
+            if obstacle == Obstacle::NoPrimary
+                && begun.elapsed() >= OWN_MOVE_DELAY
+                && std::mem::take(&mut may_move_itself)
+                && let Some(answer) = self.pass_on(edit)
+            {
+                // The rest of a list follows when the tool repeats its request.
+                let is_partial = matches!(answer, Answer::Wanted(_)) && !matches!(edit, Edit::Move(_));
+                return if is_partial { Answer::Waits(Obstacle::Changing) } else { answer };
+            }
         }
         Answer::Waits(obstacle)
+    }
+
+    fn wish_timeout(&self) -> Duration {
+        // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to confirm a step of the change.
+        (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE)
     }
 
     /// Proposes a change of the members in a single step, and waits until it is executed.

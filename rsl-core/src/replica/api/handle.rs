@@ -152,7 +152,7 @@ impl Replica {
         Ok(())
     }
 
-    fn ask_for_read(&self, answer: Answer, timeout: Duration) -> Result<(), Refused> {
+    pub(crate) fn ask_for_read(&self, answer: Answer, timeout: Duration) -> Result<(), Refused> {
         let shared = self.shared();
         if !shared.takes_reads() {
             return Err(Refused::ShuttingDown);

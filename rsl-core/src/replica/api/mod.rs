@@ -11,6 +11,7 @@ pub(crate) mod timer;
 mod wishes;
 
 pub use crate::node::{ChangeRefused, Check};
+pub(crate) use changes::learn_addresses;
 pub use handle::Replica;
 pub(crate) use host::{CallbackHost, ReplicaHost, answer_read};
 pub(crate) use names::{LookUps, addresses};

@@ -23,6 +23,11 @@ use crate::types::{Decree, MemberId, Node, SetId};
 const READING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A log write that has been running this long counts as hanging. The metrics then do not query the disk for its free space.
 const HANGS: Duration = Duration::from_secs(1);
+/// A log write or an event loop counts as stuck after this time. The time is generous, because a restart would not help a replica that is
+/// only slow.
+pub(crate) const STUCK: Duration = Duration::from_secs(10);
+/// An application counts as stuck if it finishes no decree for this long.
+const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
 /// The replicas that were started on a runtime, and to which a handle still exists.
 #[derive(Default)]
@@ -156,6 +161,34 @@ impl Replicas {
 }
 
 impl Reading {
+    /// A reading that waits for neither the loop nor the disk.
+    pub(crate) fn at_once(shared: &Shared) -> Reading {
+        Reading::new(Arc::new(shared.node.clone()), shared, None, Duration::ZERO)
+    }
+
+    /// Says what is stuck, if the disk or the application is.
+    pub(crate) fn stall(&self) -> Option<String> {
+        if self.writing_for >= STUCK {
+            let seconds = self.writing_for.as_secs();
+            return Some(format!(
+                "a write to the log has been running for {seconds} s (see docs/RECOVERY.md#a-disk-hangs)"
+            ));
+        }
+        if self.execution_stands_for >= APPLICATION_STUCK {
+            let seconds = self.execution_stands_for.as_secs();
+            return Some(format!(
+                "its application has finished no decree for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
+            ));
+        }
+        if self.completing_for >= APPLICATION_STUCK {
+            let seconds = self.completing_for.as_secs();
+            return Some(format!(
+                "a callback has blocked all its calls for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
+            ));
+        }
+        None
+    }
+
     fn new(
         node: Arc<Node>,
         shared: &Shared,

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -26,13 +26,15 @@ pub(crate) enum Answer {
     Callback { payload: Bytes, cookie: Cookie },
     /// A function to call with the result. It must return quickly, because any thread of the replica may call it.
     Call(Box<dyn FnOnce(Result<(), Refused>) + Send>),
+    /// Gets a message as soon as the read index is committed here, however far the application lags.
+    Index(mpsc::Sender<()>),
 }
 
 impl Answer {
     fn payload_len(&self) -> usize {
         match self {
             Answer::Callback { payload, .. } => payload.len(),
-            Answer::Call(_) => 0,
+            Answer::Call(_) | Answer::Index(_) => 0,
         }
     }
 }
@@ -260,6 +262,13 @@ impl FastReads {
         let later = queue.asked.split_off(&(last + 1));
         for (number, mut read) in std::mem::replace(&mut queue.asked, later) {
             read.at = decree;
+            if let Answer::Index(asker) = &read.answer {
+                // The asker may have stopped waiting.
+                let _ = asker.send(());
+                queue.deadlines.remove(&(read.deadline, number));
+                queue.release(read);
+                continue;
+            }
             if !self.is_reached(&read) {
                 queue.deadlines.insert((read.deadline, number), decree);
                 queue.consistent.insert((decree, number), read);
@@ -322,6 +331,7 @@ impl FastReads {
             match read.answer {
                 Answer::Callback { cookie, .. } => cookies.push(cookie),
                 Answer::Call(call) => call(Err(Refused::ShuttingDown)),
+                Answer::Index(_) => {}
             }
         }
         cookies
@@ -345,6 +355,7 @@ impl FastReads {
             let reached = self.is_reached(&read);
             let (payload, cookie) = match read.answer {
                 Answer::Callback { payload, cookie } => (payload, cookie),
+                Answer::Index(_) => continue,
                 Answer::Call(call) => {
                     call(if reached { Ok(()) } else { Err(Refused::FastReadStale) });
                     continue;

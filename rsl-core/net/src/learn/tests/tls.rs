@@ -100,3 +100,47 @@ fn the_port_follows_the_settings() {
     protected.set_thumbprints(None, None, false, false).unwrap();
     assert!(ask(&Tls::plain()));
 }
+
+#[test]
+fn a_certificate_passes_on_the_move_of_its_own_member_only() {
+    use crate::admin::{Caller, Way, ask};
+    use crate::types::Node;
+    use crate::wire::admin::{Answer, Request};
+
+    struct Obliging(Tls);
+    impl LearnSource for Obliging {
+        fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+            None
+        }
+
+        fn tls(&self) -> Tls {
+            self.0.clone()
+        }
+
+        fn administer(&self, _: &Request, _: Caller, into: &mut dyn std::io::Write) -> std::io::Result<()> {
+            into.write_all(&Answer::Done.encode().unwrap())
+        }
+    }
+
+    let holder = Authority::new("root").issue_with("holder", |parameters| {
+        parameters.subject_alt_names.push(rcgen::SanType::URI("rsl:member:1".try_into().unwrap()));
+    });
+    let (tls, _kept) = pinned(&holder, &holder);
+    tls.set_member_names(true);
+    let server =
+        LearnServer::start(settings(74), Arc::new(Obliging(tls.clone())), &AtomicBool::new(false)).unwrap();
+    let is_answered = |number| {
+        let id = MemberId::from_number(number);
+        let moved = Node {
+            id,
+            ip: *server.local_address().ip(),
+            rsl_port: 1,
+            learn_port: 0,
+            app_port: 0,
+            host_name: Bytes::new(),
+        };
+        let request = Request::OwnMove { sender: id, moved };
+        ask(Way::Port(server.local_address(), &tls), &request, Duration::from_secs(60)).is_ok()
+    };
+    assert_eq!([1, 2].map(is_answered), [true, false]);
+}

@@ -3,8 +3,8 @@
 use bytes::{BufMut as _, BytesMut};
 
 use super::{LAYOUT, put_text, text};
-use crate::types::{Decree, MemberId, MemberSet};
-use crate::wire::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
+use crate::types::{Ballot, Decree, MemberId, MemberSet};
+use crate::wire::codec::{CookieLimit, Reader, encode_member_set, put_ballot, put_member_id};
 use crate::wire::{DecodeError, EncodeError};
 
 /// A replica's description of itself and of its set.
@@ -66,5 +66,27 @@ impl Description {
             description.followers.push((reader.member_id(LAYOUT)?, Decree(reader.u64("decree")?)));
         }
         Ok(description)
+    }
+}
+
+/// Whether a replica leads, as a majority has told it after the request arrived [V7-56].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    /// The replica's description after that round. With a `ballot`, its `passed` covers every request that
+    /// the set had acknowledged before.
+    pub description: Description,
+    /// The ballot under which it leads. `None` if it is not primary, or no majority has confirmed that.
+    pub ballot: Option<Ballot>,
+}
+
+impl Leadership {
+    pub(super) fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
+        put_ballot(self.ballot.unwrap_or(Ballot::EMPTY), LAYOUT, out)?;
+        self.description.put(out)
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Leadership, DecodeError> {
+        let ballot = Some(reader.ballot(LAYOUT)?).filter(|ballot| *ballot != Ballot::EMPTY);
+        Ok(Leadership { description: Description::read(reader)?, ballot })
     }
 }

@@ -1,6 +1,8 @@
 //! The requests of tools and their answers keep their bytes.
 
 use super::*;
+use crate::types::Ballot;
+use crate::wire::ServiceReport;
 
 /// Checks that the bytes give the value back, and that each shorter part is an error.
 fn round_trip<T: PartialEq + std::fmt::Debug>(
@@ -76,6 +78,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Request::Resume(9),
         Request::UncheckedBackup(7),
         Request::WrittenBytes,
+        Request::OwnMove { sender: id, moved: node.clone() },
         Request::Wish { edit: Edit::Set(vec![node.clone()]), is_repeated: true },
         Request::Wish { edit: Edit::Cancel, is_repeated: false },
     ]) {
@@ -92,7 +95,12 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         followers: vec![(id, Decree(3))],
         ..Description::default()
     };
+    assert_eq!(Request::decode(&Request::Leadership.encode().unwrap()), Ok(Request::Leadership));
+    let leadership =
+        |ballot| Answer::Leadership(Box::new(Leadership { description: description.clone(), ballot }));
     for answer in [
+        leadership(None),
+        leadership(Some(Ballot::new(3, id))),
         Answer::Description(Box::new(description)),
         Answer::Done,
         Answer::NotPrimary,

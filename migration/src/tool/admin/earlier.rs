@@ -1,0 +1,269 @@
+//! What the tool has to check or infer itself beside older replicas.
+//!
+//! A legacy replica only gives its status. Release 1.1.0 moves a member to any replica that answers with the
+//! right id. A primary before release 1.3.0 cannot be asked whether a majority still follows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rsl_core::node::is_same_place;
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::wire::StatusResponse;
+use rsl_core::wire::admin::{Description, Edit};
+
+use super::contact::{Contact, RUNS_LEGACY, UNCONFIRMED, legacy_status};
+use super::savers::READY_TIMEOUT;
+use super::set::{Primary, Set, Step};
+use crate::tool::ask::{find, for_all, learn_address};
+
+/// The roles in a status response [WIRE-96].
+const PRIMARY: u32 = 1;
+const SECONDARY: u32 = 2;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const FORCE: &str = "--force makes the change all the same";
+
+impl Set {
+    /// The status of a member that answers and takes no commands.
+    pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
+        // The named replica takes commands, and may not be reachable at its address from here.
+        let node = self.members.get(id).filter(|_| id != self.named())?;
+        legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
+    }
+
+    /// The statuses of the legacy members in a [survey](Self::survey). Silent members are not asked again, because that would double the
+    /// wait for them.
+    fn legacy_statuses(&self, all: &BTreeMap<MemberId, Result<Contact, String>>) -> Vec<StatusResponse> {
+        all.iter()
+            .filter(|(_, contact)| contact.as_ref().is_err_and(|why| why.contains(RUNS_LEGACY)))
+            .filter_map(|(id, _)| self.legacy_status(*id))
+            .collect()
+    }
+
+    /// The legacy primary that one of these members follows. A primary's own status is not enough, because a deposed one keeps the role.
+    pub(super) fn legacy_primary<'a>(
+        &self,
+        members: impl Iterator<Item = &'a Contact>,
+    ) -> Option<(MemberId, Decree)> {
+        let followed: BTreeSet<MemberId> = members.map(|member| member.said.primary).collect();
+        let statuses = followed.into_iter().filter_map(|id| self.legacy_status(id));
+        let newest =
+            statuses.filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
+        Some((newest.header.member, newest.header.decree))
+    }
+
+    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is its secondary or itself.
+    pub(super) fn primary_of_legacy_set(&self) -> Option<(MemberId, Decree)> {
+        let statuses =
+            for_all(&self.members.nodes, |node| self.legacy_status(node.id).ok_or_else(String::new));
+        let current =
+            || statuses.iter().flatten().filter(|status| status.header.configuration >= self.configuration);
+        let works = |id| {
+            current().any(|status| status.header.member == id && matches!(status.state, PRIMARY | SECONDARY))
+        };
+        let primary =
+            current().filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
+        self.members.has_majority(works).then_some((primary.header.member, primary.header.decree))
+    }
+}
+
+impl Primary {
+    /// A decree up to which the log contains every acknowledged request.
+    fn acknowledged(&self) -> Decree {
+        match self {
+            Primary::Ours(contact) => contact.said.passed,
+            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the accepted one is committed.
+            Primary::Legacy(_, accepted) => *accepted,
+        }
+    }
+}
+
+/// Whether a member works under a legacy primary, which does not say who follows it.
+pub(super) fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
+    let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
+    match set.contact(id) {
+        Ok(member) if member.said.unready.is_empty() => Step::Done(()),
+        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.said.unready)),
+        Err(_) if works() => Step::Done(()),
+        Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
+    }
+}
+
+/// Asks the others whether they follow the member `id`.
+pub(super) fn check_claim(set: &mut Set, id: MemberId) -> Step<()> {
+    let all = set.survey();
+    let legacy = set.legacy_statuses(&all);
+    let primary_of = |member: MemberId| match all.get(&member)? {
+        Ok(contact) => Some(contact.said.primary),
+        // A legacy member names no primary, but the ballot of its newest log entry does.
+        Err(_) => legacy
+            .iter()
+            .find(|status| status.header.member == member)
+            .map(|status| status.header.ballot.member),
+    };
+    confirm_primary(&set.members, id, primary_of)
+}
+
+/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member without an answer does not count
+/// against the claim, because this machine may not reach it.
+fn confirm_primary(
+    members: &MemberSet,
+    id: MemberId,
+    primary_of: impl Fn(MemberId) -> Option<MemberId>,
+) -> Step<()> {
+    if members.has_majority(|member| primary_of(member).is_none_or(|primary| primary == id)) {
+        Step::Done(())
+    } else {
+        Step::Waits(format!("member {id} {UNCONFIRMED}"))
+    }
+}
+
+/// Calls `save` with a decree that covers every acknowledged request.
+pub(super) fn save_acknowledged(
+    set: &mut Set,
+    primary: &Primary,
+    save: impl FnOnce(&mut Set, Decree) -> Result<Contact, String>,
+) -> Result<Contact, String> {
+    let all = set.survey();
+    let known = last_acknowledged(primary, all.values().flatten().map(|member| &member.said));
+    // Legacy members may have elected a successor of `primary`. They report only the decree that they have accepted.
+    let decree = set
+        .legacy_statuses(&all)
+        .into_iter()
+        .filter(|status| matches!(status.state, PRIMARY | SECONDARY))
+        .map(|status| status.header.decree)
+        .fold(known, Ord::max);
+    let is_confirmed = set.members.has_majority(|id| has_reachable_primary(&all, id));
+    let saved = save(set, decree)?;
+    if !is_confirmed && let Primary::Ours(primary) = primary {
+        await_commit(set, primary)?;
+    }
+    Ok(saved)
+}
+
+/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary that is cut off keeps its role
+/// for a while. A member that neither leads nor is ready does not count, because it may have another history.
+fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
+    members
+        .filter(|said| said.primary == said.member || said.unready.is_empty())
+        .map(|said| said.passed)
+        .fold(primary.acknowledged(), Ord::max)
+}
+
+/// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its own answer is enough.
+fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
+    let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
+    match all.get(&member.map_or(id, |member| member.said.primary)) {
+        Some(Ok(_)) => true,
+        Some(Err(why)) => why.contains(RUNS_LEGACY),
+        None => false,
+    }
+}
+
+/// Waits until `primary` has committed another entry, because the members that this machine does not reach may have replaced it. Even an
+/// idle set has such an entry, because a checkpoint contains the entry that follows its state.
+fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
+    let id = primary.id();
+    set.wait(READY_TIMEOUT, |set| {
+        let now = set.contact(id)?;
+        if now.leads() && now.said.passed > primary.said.passed {
+            return Ok(Step::Done(()));
+        }
+        Ok(Step::Waits(format!(
+            "no majority confirms that member {id} still leads, so the checkpoint may lack acknowledged requests: repeat the command"
+        )))
+    })
+}
+
+/// Checks each member that the edit moves. `asked` is the member that gets the command.
+pub(super) fn check_moves(set: &Set, edit: &Edit, asked: MemberId) -> Result<(), String> {
+    let nodes = match edit {
+        Edit::Move(node) => std::slice::from_ref(node),
+        Edit::Set(nodes) => nodes,
+        _ => &[],
+    };
+    let mut moved = nodes
+        .iter()
+        .filter_map(|new| Some((set.members.get(new.id).filter(|old| !is_same_place(old, new))?, new)));
+    moved.try_for_each(|(old, new)| check_move(old, new, set.node(asked)?))
+}
+
+/// Refuses unless the member runs at its new address, and only there.
+fn check_move(old: &Node, new: &Node, asked: &Node) -> Result<(), String> {
+    let id = new.id;
+    let (_, (status, announcement)) = find(&learn_address(new), PROBE_TIMEOUT).map_err(|why| {
+        format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
+    })?;
+    if status.header.member != id {
+        return Err(format!("member {} answers at the new address of member {id}", status.header.member));
+    }
+    let ours = find(&learn_address(asked), PROBE_TIMEOUT).ok().and_then(|(_, (_, own))| own?.claim.settled);
+    let theirs = announcement.and_then(|own| own.claim.settled);
+    if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
+        return Err(format!(
+            "the member {id} at the new address belongs to another set: its set is {theirs}, and this one is {ours}"
+        ));
+    }
+    if let Some(port) = announcement.map(|own| own.rsl_port).filter(|port| *port != new.rsl_port) {
+        return Err(format!("member {id} takes packets on port {port}: correct its address ({FORCE})"));
+    }
+    if status.header.configuration == 0 {
+        return Err(format!(
+            "the replica at the new address does not have the directory of member {id}: move the directory there, or replace the \
+             member with `rsl member remove` and `rsl member add`"
+        ));
+    }
+    // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
+    let process = announcement.map(|own| own.incarnation);
+    let at_old =
+        find(&learn_address(old), PROBE_TIMEOUT).ok().filter(|(_, (status, _))| status.header.member == id);
+    if at_old.is_some_and(|(_, (_, other))| process.is_none() || other.map(|own| own.incarnation) != process)
+    {
+        return Err(format!(
+            "member {id} still runs at its old address. A copy of its directory lacks what it has acknowledged since: stop both \
+             replicas, move the directory again, and start only the new one ({FORCE})"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::member::Member;
+
+    #[test]
+    fn a_primary_that_the_others_have_left_ends_no_transfer() {
+        let nodes =
+            ["1@a:4000", "2@b:4000", "3@c:4000"].map(|text| text.parse::<Member>().unwrap().node().unwrap());
+        let [first, second, _] = nodes.each_ref().map(|node| node.id);
+        let members = MemberSet { nodes: nodes.to_vec(), ..MemberSet::default() };
+        for (of_others, is_done) in
+            [(Some(first), true), (None, true), (Some(second), false), (Some(MemberId::EMPTY), false)]
+        {
+            let primary_of = |member| if member == first { Some(first) } else { of_others };
+            assert_eq!(matches!(confirm_primary(&members, first, primary_of), Step::Done(())), is_done);
+        }
+    }
+
+    #[test]
+    fn a_backup_covers_what_the_successor_of_a_deposed_primary_has_acknowledged() {
+        let [deposed, successor, secondary] = [1, 2, 3].map(MemberId::from_number);
+        let primary = Primary::Legacy(deposed, Decree(5));
+        for (member, unready, passed, expected) in [
+            (successor, "it lags", 9, 9),
+            (secondary, "", 8, 8),
+            (secondary, "", 4, 5),
+            (secondary, "it differs", 9, 5),
+        ] {
+            let said = Description {
+                member,
+                primary: successor,
+                passed: Decree(passed),
+                unready: unready.to_owned(),
+                ..Description::default()
+            };
+            assert_eq!(last_acknowledged(&primary, std::iter::once(&said)), Decree(expected));
+        }
+    }
+}

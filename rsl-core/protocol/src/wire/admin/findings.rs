@@ -1,0 +1,76 @@
+//! What a replica tells a tool about its state, and about differences between the members.
+
+use bytes::{BufMut as _, BytesMut};
+
+use super::{put_text, text};
+use crate::types::Decree;
+use crate::wire::codec::Reader;
+use crate::wire::parcel::{Body as _, Field};
+use crate::wire::{DecodeError, ServiceReport};
+
+/// A replica's report of what it has executed, and of the differences that it has found between members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    /// Pairs of a decree and the replica's running checksum of all requests up to that decree, in ascending order.
+    pub requests: Vec<(Decree, u64)>,
+    /// The report of the replica's application, if that application is a `Replicated`.
+    pub service: Option<ServiceReport>,
+    /// Whether the member's build of the service can compute a digest.
+    pub has_digest: bool,
+    /// The differences that the replica has found, one on each line.
+    pub differences: String,
+    /// True if the replica has stopped because of a difference that is listed in `differences`.
+    pub has_stopped: bool,
+    /// The replica waits for an operator's repair to end.
+    pub is_under_repair: bool,
+    /// True if the replica has identified the first command for which the members' answers differ.
+    pub knows_position: bool,
+    /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
+    pub is_time_ahead: bool,
+    /// The version and commit of the replica's library. Empty if the replica runs release 1.0.0.
+    pub release: String,
+}
+
+/// The fields that were added to `ServiceReport` after release 1.1.0.
+const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
+
+impl Findings {
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        self.requests.put(out);
+        put_text(&self.differences, out);
+        [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
+        out.put_u8(self.service.is_some().into());
+        self.service.iter().for_each(|report| report.put_without(LATER_FIELDS, out));
+        [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
+        put_text(&self.release, out);
+        if let Some(report) = self.service.as_ref().filter(|report| report.state.is_some()) {
+            report.state.put(out);
+            report.checked.put(out);
+            report.failed_digest.put(out);
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
+        let mut findings = Findings {
+            requests: Field::read(reader)?,
+            differences: text(reader)?,
+            has_digest: Field::read(reader)?,
+            has_stopped: Field::read(reader)?,
+            is_under_repair: Field::read(reader)?,
+            service: (reader.u8("presence of a report")? != 0)
+                .then(|| ServiceReport::read_without(LATER_FIELDS, reader))
+                .transpose()?,
+            // An answer from release 1.0.0 ends here, so the following fields are optional.
+            knows_position: Field::read(reader).unwrap_or_default(),
+            is_time_ahead: Field::read(reader).unwrap_or_default(),
+            release: text(reader).unwrap_or_default(),
+        };
+        if let Some(report) = &mut findings.service {
+            report.state = Field::read(reader)?;
+            report.checked = Field::read(reader)?;
+            report.failed_digest = Field::read(reader)?;
+        }
+        Ok(findings)
+    }
+}

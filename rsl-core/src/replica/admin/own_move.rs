@@ -1,0 +1,97 @@
+//! Lets an operator move a member from that member's new machine.
+//!
+//! The others drop the packets of a member that has moved, so it cannot offer a wish. It passes its own move
+//! to one of them through the learn port. That one makes the same checks as for a command [V7-56].
+
+use std::time::Duration;
+
+use super::Administration;
+use crate::net::admin::{Requester, ask_member};
+use crate::net::learn::LearnCanceller;
+use crate::node::{edited, is_move};
+use crate::replica::api::learn_addresses;
+use crate::settings::Admin;
+use crate::types::Node;
+use crate::wire::Obstacle;
+use crate::wire::admin::{Answer, Edit, Request};
+
+/// How long a connection, or an answer that needs no work, may take.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Administration {
+    /// If `edit` moves this member, returns the answer of the first other member that takes that move.
+    pub(super) fn pass_on(&self, edit: &Edit) -> Option<Answer> {
+        let members = self.replica.configuration().1;
+        let others = members.nodes.iter().filter(|node| node.id != self.replica.node().id);
+        let mut answers = others.filter_map(|other| self.pass_to(other, edit));
+        answers.find(|answer| *answer != Answer::Waits(Obstacle::NoPrimary))
+    }
+
+    fn pass_to(&self, other: &Node, edit: &Edit) -> Option<Answer> {
+        let own = self.replica.node().id;
+        let other = self.replica.shared().resolved.lock().get(&other.id).unwrap_or(other).clone();
+        // The other member's list counts, because this one may have been started with a corrected list.
+        let Answer::Wanted(theirs) = self.ask_at(&other, &Request::Wanted, CONTACT_TIMEOUT)? else {
+            return None;
+        };
+        let wanted = edited(&theirs.members, edit).ok()?;
+        let moved = wanted.get(own)?;
+        if !is_move(theirs.members.get(own)?, moved) {
+            return None;
+        }
+        let _turn = self.changing.lock();
+        *self.ordered_move.lock() = Some(moved.clone());
+        // The other member first asks the new address twice, and then the old one.
+        let answer = self.send_move(moved, &other, self.wish_timeout() + 3 * CONTACT_TIMEOUT);
+        *self.ordered_move.lock() = None;
+        answer
+    }
+
+    /// Answers a [`Request::OwnMove`]. The reply `NoPrimary` makes the sender try the next member.
+    pub(super) fn answer_move(&self, request: &Request, moved: &Node, sender: &Requester) -> Answer {
+        let declined = Answer::Waits(Obstacle::NoPrimary);
+        if moved.id == self.replica.node().id {
+            let is_meant = |ordered: &Node| !is_move(ordered, moved) && ordered.host() == moved.host();
+            return if self.ordered_move.lock().as_ref().is_some_and(is_meant) {
+                Answer::Done
+            } else {
+                declined
+            };
+        }
+        if let Err(why) = self.permit_move(request, moved) {
+            self.audit.not_permitted(self.replica.shared().clock.now(), sender, request, why);
+            return declined;
+        }
+        self.audit.accepted(sender, request);
+        let answer = self.wish(&Edit::Move(moved.clone()), true);
+        super::audit::outcome(sender, request, &answer);
+        answer
+    }
+
+    fn permit_move(&self, request: &Request, moved: &Node) -> Result<(), &'static str> {
+        // With `Admin::Tls` the operator reaches this member from any machine.
+        if !matches!(self.replica.shared().config.admin, Some(Admin::Socket | Admin::SocketAt(_))) {
+            Err("this member is not administered through a local socket")
+        } else if !matches!(request, Request::OwnMove { sender, .. } if *sender == moved.id) {
+            Err("a member passes on only its own move")
+        } else if !self.replica.configuration().1.contains(moved.id) {
+            Err("there is no such member")
+        } else if self.send_move(moved, moved, CONTACT_TIMEOUT) != Some(Answer::Done) {
+            Err("no replica at that address confirms that an operator has ordered the move")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn send_move(&self, moved: &Node, to: &Node, timeout: Duration) -> Option<Answer> {
+        self.ask_at(to, &Request::OwnMove { sender: self.replica.node().id, moved: moved.clone() }, timeout)
+    }
+
+    fn ask_at(&self, to: &Node, request: &Request, timeout: Duration) -> Option<Answer> {
+        let shared = self.replica.run();
+        let canceller = LearnCanceller::default();
+        let ask =
+            |server| ask_member(server, &shared.tls, request, (CONTACT_TIMEOUT, timeout), &canceller).ok();
+        learn_addresses(to).find_map(ask).map(|(answer, _)| answer)
+    }
+}
