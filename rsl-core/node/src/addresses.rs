@@ -1,4 +1,4 @@
-//! Compares the addresses in lists of members [V7-56].
+//! Compares the addresses in lists of members [V7-66].
 //!
 //! The *address* of an entry is where the others look first: its IP address, or without one its host name,
 //! and its two ports. An operator's entry is [`completed`] once. If its address then differs from the listed
@@ -124,7 +124,7 @@ mod tests {
         MemberSet { nodes: nodes.collect(), ..MemberSet::default() }
     }
 
-    /// [V7-56]
+    /// [V7-66]
     #[test]
     fn what_differs_after_the_completion_is_a_move() {
         for (known, given, stored, moves, stays) in [
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!([2, 3].map(with_learn_port), [false, true]);
     }
 
-    /// [V7-56]
+    /// [V7-66]
     #[test]
     fn a_change_does_not_mix_address_families() {
         let [four, six]: [IpAddr; 2] = ["10.0.0.9", "fd00::9"].map(|ip| ip.parse().unwrap());

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The tool cannot tell members that are down from members that continue behind a partition [V7-56].
+/// The tool cannot tell members that are down from members that continue behind a partition [V7-67].
 #[test]
 fn a_primary_without_its_majority_is_not_reported_as_the_primary() {
     let mut set = Plan::new(2, &["--admin=socket", "--majority-timeout=200s"]).start(&ours());
@@ -20,7 +20,7 @@ fn a_primary_without_its_majority_is_not_reported_as_the_primary() {
     assert_eq!(listed(), Value::Null);
 }
 
-/// [V7-56]
+/// [V7-67]
 #[test]
 fn a_primary_is_confirmed_while_its_application_hangs() {
     let mut set = Plan::new(2, &["--admin=socket"]).start(&ours());

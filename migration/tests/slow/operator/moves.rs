@@ -20,7 +20,7 @@ fn restart_elsewhere(set: &mut Set, port: u16) -> Member {
     moved
 }
 
-/// [V7-56]
+/// [V7-66]
 #[test]
 fn a_member_is_moved_from_its_new_machine() {
     for (command, others) in [("move", ""), ("set", "101,102,")] {
@@ -52,7 +52,7 @@ fn members_without_administration_take_no_move_from_another_address() {
     assert_has(&why, "run the command on the machine of another member");
 }
 
-/// [V7-56]
+/// [V7-66]
 #[test]
 fn members_that_listen_in_both_address_families_are_listed_in_one() {
     let set = Set::with(2, &["--admin=socket", "--listen=::"]);

@@ -1,7 +1,7 @@
 //! Lets an operator move a member from that member's new machine.
 //!
 //! The others drop the packets of a member that has moved, so it cannot offer a wish. It passes its own move
-//! to one of them through the learn port. That one makes the same checks as for a command [V7-56].
+//! to one of them through the learn port. That one makes the same checks as for a command [V7-66].
 
 use std::time::Duration;
 

@@ -69,7 +69,7 @@ impl Description {
     }
 }
 
-/// Whether a replica leads, as a majority has told it after the request arrived [V7-56].
+/// Whether a replica leads, as a majority has told it after the request arrived [V7-67].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The replica's description after that round. With a `ballot`, its `passed` covers every request that
