@@ -6,7 +6,7 @@ use super::queue::{Frame, Packet, SendQueue};
 use super::service::PacketService;
 use crate::engine::{ConnectionId, Destination};
 use crate::types::Instant;
-use crate::wire::{EncodeError, Message};
+use crate::wire::{EncodeError, Kind, Message};
 
 /// The maximum number of answers in a connection's send queue.
 const MAX_ANSWERS: usize = 1024;
@@ -23,16 +23,17 @@ impl PacketService {
         let lane = self.lane_answer(to, message);
         let announcement = self.greeting.as_ref().map(|greeting| greeting.announcement.with(passed, lane));
         let frame = Frame::new(message, announcement.as_ref())?;
-        let is_linked = matches!(message, Message::Vote(vote) if vote.is_linked());
+        let is_pipelined = matches!(message, Message::Vote(vote) if vote.is_linked())
+            || message.kind() == Kind::ForwardPlaced;
         self.agenda.has_packets = true;
         match to {
             Destination::AllPeers => {
                 for index in 0..self.peers.len() {
-                    self.send_request(now, index, frame.clone(), is_linked);
+                    self.send_request(now, index, frame.clone(), is_pipelined);
                 }
             }
             Destination::Peer(member) => match self.peers.place(member) {
-                Some(index) => self.send_request(now, index, frame, is_linked),
+                Some(index) => self.send_request(now, index, frame, is_pipelined),
                 None => self.stats.requests_skipped += 1,
             },
             Destination::Connection(id) => self.send_answer(now, id, frame),
@@ -48,13 +49,14 @@ impl PacketService {
         }
     }
 
-    /// Queues a request for the peer at `index`. `is_linked` marks a pipelined log entry. Such entries may exceed `max_outstanding` if the
-    /// peer is connected, because that limit assumes only one entry in flight. Dropping one would force the peer to fetch all entries in
-    /// flight again, however large they are [WIRE-28].
-    fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
+    /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote or a `ForwardPlaced`. They
+    /// may exceed `max_outstanding` if the peer is connected, because that limit assumes one vote in flight.
+    /// A dropped vote would make the peer fetch all votes in flight, and a dropped `ForwardPlaced` would leave
+    /// its callers without their answers [WIRE-28].
+    fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);
-        let is_in_window = is_linked
+        let is_in_window = is_pipelined
             && peer.connected
             && peer.unsent >= settings.max_outstanding
             && peer.address().is_some_and(|address| self.outbound.queue(address).has_room_for_linked_vote());

@@ -182,6 +182,12 @@ impl Engine {
                         // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep fetching.
                         if self.must_relearn() {
                             Learned::Continue
+                        } else if self.acceptor.cache().is_empty()
+                            && self.forwarder.awaits_place(&self.cx, &self.subscription)
+                        {
+                            // The fetch has overtaken the primary's messages. Further votes would commit this
+                            // one before the replica knows which of its requests to answer [V7-37].
+                            Learned::Done
                         } else {
                             self.learner.learned(&self.acceptor, decree)
                         }

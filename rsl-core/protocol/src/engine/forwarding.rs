@@ -210,6 +210,14 @@ impl Forwarder {
         self.learned = self.learned.min(cx.accepted.decree());
     }
 
+    /// Whether the newest vote, which was fetched, may hold a batch whose `ForwardPlaced` is still on its way.
+    pub(super) fn awaits_place(&self, cx: &Context, subscription: &Subscription) -> bool {
+        let may_hold = |batch: &Batch| {
+            batch.place.is_none() && cx.accepted.request_slices().any(|request| batch.payloads[0] == request)
+        };
+        self.term == cx.term() && hears_primary(cx, subscription) && self.sent.values().any(may_hold)
+    }
+
     pub(super) fn deadline(
         &self,
         cx: &Context,
@@ -433,7 +441,10 @@ impl Forwarder {
         }
         let requests: Vec<&[u8]> = vote.request_slices().collect();
         let term = Term { configuration: vote.header().configuration, ballot: vote.ballot() };
-        let is_proposal = term == self.term && decree > self.learned;
+        // Only a later primary can put another caller's equal request in the place of a batch, and a fetched
+        // vote may hide that under the old ballot [V7-39].
+        let may_be_replaced = decree <= self.learned && cx.term() != self.term;
+        let is_proposal = term == self.term && !may_be_replaced;
         let placed = self.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
         let placed: Vec<_> = placed.filter(|(_, (at, _))| *at == decree).collect();
         tokens.resize_with(requests.len(), || RequestToken::OTHER);
@@ -476,9 +487,11 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
 /// Returns true if there is a live primary to forward requests to. If its connection has closed or its heartbeats have stopped, the primary
 /// may be dead or stalled. Forwarded requests would then wait a long time, and sending long batches would make the primary look alive.
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
-    let is_heard =
-        subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay);
-    let follows =
-        cx.role == Role::Secondary && is_heard && !subscription.is_closed() && cx.has_usable_state();
+    let follows = cx.role == Role::Secondary && hears_primary(cx, subscription) && cx.has_usable_state();
     fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
+}
+
+fn hears_primary(cx: &Context, subscription: &Subscription) -> bool {
+    !subscription.is_closed()
+        && subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay)
 }

@@ -23,7 +23,7 @@ use super::report::Report;
 use super::subscription::Subscription;
 use super::window::LogWindow;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use crate::wire::{EncodeError, Header, Named, PrimaryCookie, Vote, VoteContent};
+use crate::wire::{EncodeError, Header, Named, Placement, PrimaryCookie, Vote, VoteContent};
 
 pub(super) use forwarded::Share;
 
@@ -64,8 +64,8 @@ pub(super) struct Proposer {
     /// The votes that this primary has not proposed yet.
     queue: Queue,
     taken: Taken,
-    /// The forwarded batches in the newest vote of this term.
-    newest_shares: Vec<Share>,
+    /// Where the newest batches that each member has forwarded in this term are in the log.
+    placements: BTreeMap<MemberId, VecDeque<Placement>>,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
     relinquishing: bool,
     /// The application's data about this primary, which every vote and Prepare carries.
@@ -266,7 +266,7 @@ impl Proposer {
         self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
         (self.chosen_at, self.taken) = (None, Taken::default());
-        self.newest_shares.clear();
+        self.placements.clear();
         self.fence = cx.accepted.decree().next();
         if !cx.execution_is_idle() {
             self.execution_held = true;

@@ -117,10 +117,13 @@ impl Engine {
             let member = own[0].member;
             self.heartbeats.note_awaited(member, decree);
             let batches = own.iter().map(|share| (share.id, share.first)).collect();
-            let receipt = Named::ForwardPlaced(self.cx.term_header(), Placement { decree, batches });
+            let placement = Placement { decree, batches };
+            if member != self.cx.settings.member {
+                self.proposer.note_placement(&self.cx, member, placement.clone());
+            }
+            let receipt = Named::ForwardPlaced(self.cx.term_header(), placement);
             self.forwarder.send_receipt(&self.cx, &mut self.out, member, receipt);
         }
-        self.proposer.set_newest_shares(shares);
     }
 
     /// Tells each member which forwarded batches this primary will never propose, so that the member can retry them with the next primary.

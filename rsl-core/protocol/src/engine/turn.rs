@@ -7,7 +7,7 @@ use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
 use super::leadership::{Candidacy, Reason, Tenure};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
-use crate::wire::{Message, Named, Placement};
+use crate::wire::{Message, Named};
 
 /// The events that are handled later in the same call of the engine. The lists are empty between calls, and keep their memory.
 #[derive(Debug, Default)]
@@ -199,16 +199,15 @@ impl Engine {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.moved_at = None;
         let (cx, to) = (&self.cx, Destination::Peer(member));
+        if cx.role == Role::Primary {
+            // Without these, the member would not recognize its own requests in the votes [V7-43].
+            for placement in self.proposer.unacknowledged_placements(member) {
+                self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement.clone()));
+            }
+        }
         let vote = self.proposer.unacknowledged_by(member).filter(|_| cx.role == Role::Primary);
         if let Some(vote) = vote {
             RareBranch::SentAgain.reached();
-            // Resend the positions of the member's forwarded batches too. Otherwise the member would not recognize its own requests in the
-            // vote.
-            let batches = self.proposer.newest_batches_of(member);
-            if !batches.is_empty() {
-                let placement = Placement { decree: vote.decree(), batches };
-                self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement));
-            }
             self.out.send_after(to, Named::Vote(vote.clone()), cx.log.gate().filter(|_| cx.decides_alone()));
         }
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{Proposer, envelope_len};
 use crate::engine::context::Context;
 use crate::types::MemberId;
-use crate::wire::{BatchId, Forward, Named};
+use crate::wire::{BatchId, Forward, Named, Placement};
 
 /// The size in bytes from which the primary confirms receipt of a forwarded batch immediately. Without that confirmation, the sender would
 /// resend a large batch that is still waiting in the primary's queue.
@@ -39,14 +39,27 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
-    pub(in crate::engine) fn set_newest_shares(&mut self, shares: Vec<Share>) {
-        self.newest_shares = shares;
+    /// Keeps a placement for a resend. A member stops forwarding when `forwarded_batches` are unconfirmed,
+    /// so it has received the placements before that many.
+    pub(in crate::engine) fn note_placement(&mut self, cx: &Context, member: MemberId, placement: Placement) {
+        let placements = self.placements.entry(member).or_default();
+        if placements.len() >= cx.settings.limits.forwarded_batches {
+            placements.pop_front();
+        }
+        placements.push_back(placement);
     }
 
-    /// Returns the request batches in the newest vote that `member` forwarded, each with the index of its first request.
-    pub(in crate::engine) fn newest_batches_of(&self, member: MemberId) -> Vec<(BatchId, u32)> {
-        let own = self.newest_shares.iter().filter(|share| share.member == member);
-        own.map(|share| (share.id, share.first)).collect()
+    /// The placements that `member` may not have received, oldest first.
+    pub(in crate::engine) fn unacknowledged_placements(
+        &self,
+        member: MemberId,
+    ) -> impl Iterator<Item = &Placement> {
+        let acknowledged = self.acks.get(&member).copied().unwrap_or_default();
+        self.placements
+            .get(&member)
+            .into_iter()
+            .flatten()
+            .filter(move |placement| placement.decree > acknowledged)
     }
 
     /// For each process of `member` that has forwarded batches, returns the id of the last batch that this primary may have proposed. The

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::harness::*;
 
 use crate::engine::{Apply, Command, Event, Fate, Parameters, RequestToken, Write};
+use crate::types::Position;
 use crate::wire::{Kind, Message};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -243,6 +244,67 @@ fn a_resent_vote_comes_with_the_places_of_its_batches() {
     forward(&mut cluster, member, 2, "second");
     cluster.run(5 * SECOND);
     assert_eq!(cluster.replicas[&member].ended(), [(1, None), (2, None)]);
+}
+
+/// Forwards a request at a secondary, which is then cut off while the others commit that request and an equal
+/// one. Returns the cluster, the primary, the secondary, and the `ForwardPlaced` that it has missed.
+fn commit_without_the_sender() -> (Cluster, u64, u64, Message) {
+    let (mut cluster, primary) = fast(None);
+    let member = others(primary)[0];
+    let placement = |cluster: &Cluster| {
+        let mut sent = cluster.replicas[&primary].sent.iter().map(|(_, message)| message);
+        sent.find(|message| message.kind() == Kind::ForwardPlaced).cloned()
+    };
+    forward(&mut cluster, member, 1, "same");
+    cluster.run_until(DELAY / 4, |cluster| placement(cluster).is_some());
+    let placement = placement(&cluster).unwrap();
+    cluster.cut = vec![member];
+    cluster.replicas.get_mut(&primary).unwrap().replicate(2, "same");
+    cluster.run_until(DELAY / 4, |cluster| cluster.replicas[&primary].ended() == [(2, None)]);
+    (cluster, primary, member, placement)
+}
+
+/// Lets the member catch up with one more vote, and expects the answer to its request.
+#[track_caller]
+fn expect_answer(mut cluster: Cluster, primary: u64, member: u64) {
+    cluster.cut.clear();
+    cluster.replicas.get_mut(&primary).unwrap().replicate(3, "next");
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.primary(), Some(primary));
+    assert_eq!(cluster.replicas[&member].ended(), [(1, None)]);
+}
+
+/// [V7-39]
+#[test]
+fn a_request_in_a_fetched_vote_gets_its_answer() {
+    let (mut cluster, primary, member, placement) = commit_without_the_sender();
+    cluster.replicas.get_mut(&member).unwrap().receive(primary, placement);
+    expect_answer(cluster, primary, member);
+}
+
+/// [V7-43]
+#[test]
+fn a_new_connection_brings_the_places_in_committed_votes() {
+    let (mut cluster, primary, member, _) = commit_without_the_sender();
+    notice(&mut cluster, primary, Event::Reset(id(member)));
+    expect_answer(cluster, primary, member);
+}
+
+/// [V7-37]
+#[test]
+fn a_fetch_that_overtakes_the_place_does_not_commit_the_request() {
+    let (mut cluster, primary, member, placement) = commit_without_the_sender();
+    let source = others(primary)[1];
+    cluster.cut.clear();
+    cluster.apart = vec![(primary, member)];
+    let replica = cluster.replicas.get_mut(&member).unwrap();
+    let own = replica.engine.status().accepted;
+    let next = Position::new(own.decree.next(), own.ballot);
+    replica.receive(source, status_response(next, own, source, 0));
+    cluster.run_until(DELAY / 4, |cluster| cluster.replicas[&member].engine.accepted() > own.decree);
+    cluster.apart.clear();
+    cluster.replicas.get_mut(&member).unwrap().receive(primary, placement);
+    expect_answer(cluster, primary, member);
 }
 
 /// The primary has confirmed the batch, so the member never sends it again [V7-37].
