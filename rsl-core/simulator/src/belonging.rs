@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `steps.rs`, `snapshots.rs`, `moves.rs`, `second_set.rs` | what the operator does, as `plan/slips.rs` has drawn it |
 //! | `histories.rs`, `account.rs`, `contacts.rs` | the tree of states; what was lost, and who could know |
+//! | `configurations.rs` | the configurations that a successful wish may rest on |
 //! | `checks.rs`, `healing.rs` | safety; liveness |
 //!
 //! | rule | broken when |
@@ -24,11 +25,13 @@
 //! | foreign data, foreign identity | a member applies a request of another set, or takes the identity of that set |
 //! | no service, no fail-over | a majority that has lost nothing does not serve after the slips, or after the death of its primary |
 //! | old directory stays out | an old directory that has not forked does not become ready |
+//! | false success | a caller hears that its wish is committed, and no configuration since the call has it |
 //! | wish never ends | a change of the members is unfinished, although all wanted members run and have lost nothing |
 //! | refused start | a process does not start, and neither a slip nor damage explains it |
 
 mod account;
 mod checks;
+mod configurations;
 mod contacts;
 mod healing;
 mod histories;

@@ -36,7 +36,8 @@ const ONE_HISTORY: &[&str] = &[
     "consistent reads",
 ];
 /// The rules that take their place after a slip.
-const NO_FORK: &[&str] = &["lost request", "two histories", "stale leader", "consistent reads"];
+const NO_FORK: &[&str] =
+    &["lost request", "two histories", "stale leader", "consistent reads", "false success"];
 /// The rules that keep the state of a bad build from spreading.
 const SOUND_STATE: &[&str] = &["V7-58", "V7-59", "V7-63", "PROTO-24"];
 const LIVENESS: &[&str] = &["liveness", "no service", "no fail-over"];
@@ -86,6 +87,7 @@ excuses! {
     /// Ends when the empty members have met the history, or have caught up with it.
     BlindFounders: Safety, waives [ONE_HISTORY, NO_FORK, &["ready and different"]], rows [
         "A new set begins to serve although some of its first members have never been in touch",
+        "A majority starts on empty directories, while the members with the data are down",
         "You wipe every member that has voted since the member list last changed",
         "New members start with a list in which they are a majority",
         "A set's only voter loses its `identity.dat`, and the set grows",

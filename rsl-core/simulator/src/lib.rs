@@ -57,6 +57,7 @@
 //! | HARD-398 | a replica starts | `Start::check`: a start on a sound directory reports no loss |
 //! | consistent reads | a read gets its decree, or is answered | `World::index_reads`, `World::check_read`: not before any decree that was executed when it began |
 //! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
+//! | V7-39 | a forwarded request is given back | `World::check_forwards`: it gets its answer while the primary stays |
 //! | V7-49 | a node has had a turn | `World::check_service`: no difference is found unless one was planted |
 //! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends the incident; a command is skipped everywhere or nowhere |
 //! | V7-51 | a request gets its time | `Population::admit`: wrong clocks of a minority do not affect that time |
@@ -93,6 +94,7 @@ mod examination;
 mod excuses;
 mod faults;
 mod flawed_states;
+mod forwards;
 mod handover;
 mod history;
 mod identity;

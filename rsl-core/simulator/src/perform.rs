@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::checker::Violation;
 use super::disk::Crash;
 use super::excuses::Excuse;
+use super::forwards::placements;
 use super::messages::Sockets;
 use super::network::End;
 use super::operator::invitations;
@@ -87,6 +88,7 @@ impl World<'_> {
             return Ok(());
         };
         let (before, invitations) = (process.node.role(), invitations(&process.sockets));
+        let placements = placements(&process.sockets);
         let uses = self.nodes[node].disk.uses();
         let actions = self.run_node(end)?;
         if self.nodes[node].disk.uses() != uses {
@@ -97,6 +99,7 @@ impl World<'_> {
         if !self.is_mixed_up() {
             self.check_leases()?;
             self.check_service(node)?;
+            self.check_forwards(end, placements, &actions)?;
         }
         if before != after {
             self.interrupt(node);
@@ -194,6 +197,7 @@ impl World<'_> {
     }
 
     pub(super) fn perform(&mut self, end: End, actions: Vec<Action>) -> Check {
+        self.account_for_configurations(end.node, &actions);
         for action in actions {
             if !matches!(action, Action::Flush | Action::Observe(_)) && self.dies(end) {
                 break;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clients::ReadFloor;
+use super::forwards::Forwards;
 use super::log::SimLog;
 use super::machine::{Call, Machine};
 use super::rng::Rng;
@@ -132,6 +133,7 @@ pub(super) struct Process {
     pub(super) last_source: usize,
     /// The tokens of the requests that the replica has forwarded.
     pub(super) forwarded: BTreeSet<u64>,
+    pub(super) forwards: Forwards,
     /// The token of the last request that a draining primary accepts [PROTO-99].
     pub(super) last_request: Option<u64>,
     /// The consistent reads that wait for their read index, each with what it must see.
@@ -196,6 +198,7 @@ impl Process {
             begins: Decree::ZERO,
             last_source: 0,
             forwarded: BTreeSet::new(),
+            forwards: Forwards::default(),
             last_request: None,
             reads: BTreeMap::new(),
             indexed_reads: VecDeque::new(),

@@ -102,6 +102,22 @@ fn a_wiped_member_catches_up_between_long_votes() {
     });
 }
 
+/// [V7-39]
+#[test]
+fn a_restarted_member_fetches_the_vote_with_its_own_request() {
+    let faults: Vec<_> = (2..10).map(|round| (3 * round, Fault::Unload { node: 0 })).collect();
+    let plans = sets(3, &faults).map(|mut plan| {
+        plan.service.forwards = 1000;
+        plan.writes = 1000;
+        plan
+    });
+    reach(plans, |world| {
+        world.nodes[0].process.as_ref().is_some_and(|process| {
+            !process.transfers.is_empty() && process.forwards.has_place_after(process.node.passed())
+        })
+    });
+}
+
 /// The audit checks the answer of each repeat [V7-62].
 #[test]
 fn a_key_is_repeated_across_a_reset_of_the_time() {

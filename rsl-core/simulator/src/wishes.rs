@@ -53,6 +53,15 @@ pub(super) struct Operators {
     apart_since: BTreeMap<(usize, usize), Instant>,
 }
 
+impl Operators {
+    /// A restore of all machines takes the set back to an earlier configuration, also for the open calls.
+    pub(super) fn note_restore(&mut self) {
+        for call in &mut self.calls {
+            call.newest = 0;
+        }
+    }
+}
+
 /// Whether the edit's result holds in this list. A cancellation has no list of its own.
 fn holds(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| members.nodes.contains(node);
@@ -128,7 +137,7 @@ impl World<'_> {
             let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + is_old);
             self.ask_at(connection, at, learn_address(node), question.clone());
         }
-        let decided = self.checker.history.configurations().next_back().map_or(0, |(number, ..)| number);
+        let decided = self.configuration_floor();
         let newest = repeats.map_or(decided, |earlier| self.operators.calls[earlier].newest);
         let patience =
             if questions.members.nodes.is_empty() { Duration::ZERO } else { self.rng.millis(50, 1000) };
@@ -248,32 +257,30 @@ impl World<'_> {
     }
 
     /// Checks that the set has wanted the result of a successful call at some moment since the call began.
-    fn check_success(&self, index: usize) -> Check {
-        let Call { edit, newest, .. } = &self.operators.calls[index];
-        let all: Vec<(u32, &MemberSet)> =
-            self.checker.history.configurations().map(|(number, _, members)| (number, members)).collect();
+    fn check_success(&mut self, index: usize) -> Check {
+        // Versions before 4 do not carry every port.
+        if !self.plan.lowest.has_string_ids() {
+            return Ok(());
+        }
+        let Call { at, edit, newest, .. } = &self.operators.calls[index];
+        let all = self.decided_configurations();
         let has_it = |(number, members): &(u32, &MemberSet)| {
             holds(members.wish(*number).as_ref().unwrap_or(members), edit)
         };
-        let cancels = |pair: &[(u32, &MemberSet)]| {
-            let Some(before) = pair[0].1.before_wish(pair[0].0) else { return false };
+        let is_cancelled = |(number, members): &(u32, &MemberSet)| {
+            let Some(before) = members.before_wish(*number) else { return false };
             let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
-            pair[0].0 >= *newest
-                && (*edit == Edit::Cancel || holds(&voters, edit))
-                && has_list(pair[1], &before)
+            (*edit == Edit::Cancel || holds(&voters, edit))
+                && all.iter().any(|next| next.0 == number + 1 && has_list(*next, &before))
         };
-        // The history of the configurations ends with the first slip. Versions before 4 do not carry every port.
-        let is_known = !self.is_mixed_up() && self.plan.lowest.has_string_ids();
-        if is_known
-            && !all.iter().filter(|(number, _)| number >= newest).any(has_it)
-            && !all.windows(2).any(cancels)
-        {
-            return Err(Violation::new(
-                "false success",
-                format!("no configuration since {newest} has wish {index}: {edit:?}"),
-            ));
+        let last = all.iter().filter(|own| has_it(own) || is_cancelled(own)).map(|(number, _)| *number).max();
+        let text = format!("no configuration since {newest} has wish {index}: {edit:?}");
+        let violation = Violation::new("false success", text);
+        match last {
+            Some(number) if number >= *newest => Ok(()),
+            Some(_) => self.judge_outdated_answer(at.node, violation),
+            None => Err(violation),
         }
-        Ok(())
     }
 
     /// Notes which machines the network keeps apart.
@@ -352,4 +359,36 @@ impl World<'_> {
 /// Whether a configuration has these members, and no wish.
 fn has_list((number, members): (u32, &MemberSet), list: &MemberSet) -> bool {
     members.wish(number).is_none() && holds(members, &Edit::Set(list.nodes.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{Plan, Profile};
+    use crate::trace::Trace;
+    use crate::world::Phase;
+
+    /// Runs until the set has committed other members after a slip, and lets a call claim them, and then a
+    /// member that the set has never had [V7-56].
+    #[test]
+    fn a_false_success_is_found_after_a_slip() {
+        for seed in 0..100 {
+            let plan = Plan::new(seed, Profile::Belonging);
+            let mut world = World::new(&plan, Trace::new(None));
+            while world.phase != Phase::Done && world.step().is_ok() {
+                let before_slip = world.checker.history.configurations().count();
+                let (number, members) = *world.decided_configurations().last().unwrap();
+                if number as usize <= before_slip || world.operators.calls.is_empty() {
+                    continue;
+                }
+                let wanted = members.wish(number).unwrap_or_else(|| members.clone());
+                world.operators.calls[0].edit = Edit::Set(wanted.nodes);
+                assert_eq!(world.check_success(0), Ok(()));
+                world.operators.calls[0].edit = Edit::Promote(member(40));
+                assert_eq!(world.check_success(0).unwrap_err().rule, "false success");
+                return;
+            }
+        }
+        panic!("no run changes its members after a slip");
+    }
 }

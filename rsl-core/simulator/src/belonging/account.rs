@@ -130,6 +130,8 @@ pub(crate) struct Account {
     pub(super) voters: Vec<usize>,
     /// The configurations that primaries have proposed, with their numbers.
     pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
+    /// The configurations that members have entered since the first slip, with their numbers.
+    pub(super) entered: Vec<(u32, Arc<MemberSet>)>,
     /// The identities under which each set has acknowledged requests.
     pub(super) identities: [Vec<SetId>; 2],
     /// The hosts that have run with a wrong list of members, once for each such run.
@@ -177,6 +179,7 @@ impl Account {
             begins: Decree::ZERO,
             voters: Vec::new(),
             proposed: Vec::new(),
+            entered: Vec::new(),
             identities: Default::default(),
             relisted: Vec::new(),
             died_with_list: Vec::new(),
@@ -345,6 +348,7 @@ impl World<'_> {
         (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
         account.branches.clear();
         account.restored_at = self.now;
+        self.operators.note_restore();
         self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
     }
 
