@@ -53,7 +53,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let members = MemberSet { nodes: vec![node(1)?, node(2)?, node(3)?], cookie: Bytes::new() };
     let config = Config::builder("counter-data").build()?;
-    let setup = Setup::new(config, ProtocolVersion::V6, node(own)?).members(members);
+    let setup =
+        Setup::new(config, ProtocolVersion::V6, node(own)?).members(members).wait_for_all_founders(true);
     let replica = Replica::start(setup, Arc::new(Counter::default()))?;
     // A replica ends when it has to be started again, for instance because its log cannot be written. So does the process.
     let running = replica.clone();

@@ -93,6 +93,7 @@ int main(int count, char **words)
     rsl_config_defaults(&config);
     config.working_dir = words[1];
     if (rsl_init(&params) != RSL_OK || rsl_machine_create(&table, &state, &machine) != RSL_OK ||
+        rsl_machine_set(machine, "wait_for_all_founders", "on") != RSL_OK ||
         rsl_machine_initialize(machine, &config, &members, &self, 6, 0, NULL, 1) != RSL_OK) {
         char text[300];
         rsl_last_error(text, sizeof text);

@@ -75,6 +75,7 @@ int main(int argc, char** argv) {
     RSLConfigParam config;
     snprintf(config.m_workingDir, sizeof config.m_workingDir, "counter-data");
     Counter& counter = *new Counter; // as long as the process
+    counter.SetRSLSetting("wait_for_all_founders", "on");
     if (!counter.Initialize(&config, members, Member(own), RSLProtocolVersion_6, false)) {
         std::cerr << "it cannot start; see counter-logs" << std::endl;
         return 1;

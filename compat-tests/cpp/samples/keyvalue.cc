@@ -117,6 +117,7 @@ int main(int argc, char** argv) {
     RSLConfigParam config;
     snprintf(config.m_workingDir, sizeof config.m_workingDir, "%s", argv[1]);
     Store& store = *new Store; // as long as the process
+    store.SetRSLSetting("wait_for_all_founders", "on");
     if (!store.Initialize(&config, members, self, RSLProtocolVersion_6, false)) {
         return 1;
     }

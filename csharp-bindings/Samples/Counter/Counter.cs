@@ -43,6 +43,7 @@ internal sealed class Counter : ManagedRSLStateMachine
         // On loopback only; Init(null) would listen on all addresses.
         Init(null, null, null, null, null, null, null, false, false, true, true);
         var counter = new Counter();
+        counter.SetRSLSetting("wait_for_all_founders", "on");
         var config = new ManagedRSLConfigParam { WorkingDir = "counter-data" };
         if (!counter.Initialize(config, nodes, nodes[self], ManagedRSLProtocolVersion.ManagedRSLProtocolVersion_6, false)) { return 1; }
         long step;

@@ -29,6 +29,7 @@ namespace KeyValue
             // The long form: the short ones listen on all addresses.
             ManagedRSLStateMachine.Init(null, null, null, null, null, null, null, false, false, true, true);
             var store = new Store();
+            store.SetRSLSetting("wait_for_all_founders", "on");
             var config = new ManagedRSLConfigParam { WorkingDir = "key-value-data" };
             if (!store.Initialize(config, nodes, nodes[self], ManagedRSLProtocolVersion.ManagedRSLProtocolVersion_6, false))
             {

@@ -72,6 +72,33 @@ fn a_known_member_needs_no_other_answer() {
     assert!(set.serve_five() >= 10);
 }
 
+/// The runbook's "A lost disk" for the first member of a set that has grown [V7-54].
+#[test]
+fn the_first_member_is_warned_of_its_list_and_returns_with_the_present_one() {
+    const WARNING: &str = "could found a second, empty set";
+    let mut set = Set::with_one_founder(&["--wait-for-all-founders", "--admin"]);
+    assert!(!set.printed(0).contains(WARNING));
+    set.restart(1);
+    set.restart(2);
+    let list = Member::list(&set.members);
+    let grown = Command::new(RSL).args(["member", "set"]).arg(set.dir(0)).arg(list).output().unwrap();
+    assert!(grown.status.success() && String::from_utf8_lossy(&grown.stderr).contains(WARNING), "{grown:?}");
+    set.until_said(0, &[WARNING]);
+    let count = set.serve_five();
+    set.agreed(count);
+
+    set.kill_all();
+    fs::remove_dir_all(set.dir(0)).unwrap();
+    set.cluster.settings_mut(0).members = set.members.clone();
+    set.restart(0);
+    set.until_said(0, &["it waits for the other founders"]);
+    set.restart(1);
+    set.restart(2);
+    set.serve_five();
+    set.agreed(count + 5);
+    assert!(!set.printed(1).contains(WARNING));
+}
+
 /// A primary that serves admits a new directory, although another member never answers.
 #[test]
 fn a_serving_primary_admits_a_new_directory() {

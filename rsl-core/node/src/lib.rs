@@ -38,7 +38,7 @@ pub use execution::{
 pub use node::{
     Action, AnyNode, CookieMaker, Environment, LegacyNode, MetadataWrite, NodeEvent, NodeSettings,
     Observation, Offer, Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list,
-    edited, is_met, named_by,
+    could_found_second_set, edited, is_met, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

@@ -160,9 +160,9 @@ settings! {
         /// The primary makes a membership change only if a majority of the resulting set is working. With `off`, the primary makes the
         /// change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
-        /// A new set begins to serve only when all of its initial members are running. With `off`, a majority is enough, but the set can
-        /// lose data. If one member loses its disk and another has never run, those two can start the set again with an empty state. In C++
-        /// and C#, `Replicated` turns this setting on.
+        /// A new set begins to serve only when all of its initial members are running. With `off`, a majority
+        /// is enough, but the set can lose data: members with empty directories can start it again with an empty
+        /// state while the others are down or loading. In C++ and C#, `Replicated` turns this setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
         /// The member with this id asks to become primary whenever another member has been its primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use rsl_core::node::{check_list, is_met, is_same_place};
+use rsl_core::node::{check_list, could_found_second_set, is_met, is_same_place};
 use rsl_core::settings::forms::member_entries;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core::wire::Obstacle;
@@ -132,7 +132,7 @@ impl MemberArgs {
                     entries.iter().map(|entry| listed(set, entry, &wanted)).collect::<Result<Vec<_>, _>>()?;
                 check_list(&nodes)?;
                 warn_about(&nodes);
-                change(set, Edit::Set(nodes), force)?;
+                grow(set, |set| change(set, Edit::Set(nodes), force))?;
                 let names = names(&set.members);
                 let advice = if force { KEEP_FORMER } else { "the replicas of former ones can be ended" };
                 Ok(changed(set, format_args!("the members are {names}; {advice}")))
@@ -146,9 +146,9 @@ impl MemberArgs {
                 common.run("member add", |set| {
                     let node = node.voting(node.is_voting() && !non_voting);
                     if voting {
-                        add_at_once(set, node.voting(true), force)?;
+                        grow(set, |set| add_at_once(set, node.voting(true), force))?;
                     } else {
-                        change(set, Edit::Add(node.clone()), force)?;
+                        grow(set, |set| change(set, Edit::Add(node.clone()), force))?;
                     }
                     if !force {
                         catch_up(set, node.id)?;
@@ -253,6 +253,22 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
             change_at_once(set, edit, force)
         }
     }
+}
+
+/// Makes a change that may add members, and warns if the earlier list has become a danger in somebody's
+/// settings. Only the members know their settings. A change that fails may have added members too.
+fn grow(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), String>) -> Result<(), String> {
+    let before = set.members.clone();
+    let result = change(set);
+    if before.nodes.iter().any(|node| could_found_second_set(node.id, &before, &set.members, false)) {
+        set.progress(format_args!(
+            "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
+             empty set. Put the present members' list and wait_for_all_founders into the settings of the \
+             members, or from protocol version 4 no list (see docs/RECOVERY.md#a-lost-disk)",
+            names(&before)
+        ));
+    }
+    result
 }
 
 /// Adds to the error of a change which part of it is done.

@@ -39,7 +39,9 @@ use pacing::{LogTime, RateLimited};
 use read_once::ReadOnce;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
-use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
+use rsl_core_protocol::types::{
+    Ballot, Configuration, Decree, MemberId, MemberSet, Position, ProtocolVersion,
+};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
@@ -68,8 +70,8 @@ pub struct Files {
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
-    /// True if the caller passes the list of members at startup. The replica can then restart without a checkpoint that contains the list.
-    pub(crate) has_members: bool,
+    /// The list of members that the caller passes at startup. With one, a restart needs no checkpoint.
+    pub(crate) given_members: Option<MemberSet>,
     /// The caller's list of members differs from the list that the directory has recorded for its first configuration [V7-54].
     pub(crate) has_other_list: bool,
     /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's own directory was empty at
@@ -193,7 +195,7 @@ impl Files {
             starts_under_repair: false,
             skipped,
             checkpoints,
-            has_members: false,
+            given_members: None,
             has_other_list: false,
             history_beside: None,
             chain: Mutex::default(),

@@ -73,7 +73,8 @@ impl Files {
         if chain.from != from || !chain.logs.iter().all(|log| listing.logs.contains(log)) {
             *chain = Chain { from, to: from.unwrap_or_default(), logs: Vec::new() };
         }
-        let has_start = from.is_some() || (self.has_members && listing.logs.first() == Some(&Decree::ZERO));
+        let has_start =
+            from.is_some() || (self.given_members.is_some() && listing.logs.first() == Some(&Decree::ZERO));
         if has_start && chain.to < decree {
             let (disk, path) = (self.directory().disk(), self.directory().path());
             chain.to = read_chosen(disk, path, chain.to, decree, &mut |_| {}).last;

@@ -11,7 +11,7 @@ use super::context::{Context, Turn};
 use super::file_watch::FileWatch;
 use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
 use super::readiness::Trouble;
-use super::right_to_vote::{IdentityState, Refusals, Summaries};
+use super::right_to_vote::{IdentityState, Refusals, Summaries, check_given_list};
 use super::service::Service;
 use super::wishes::Wishes;
 use super::{Action, NodeEvent, Order, ServiceStatus, readiness};
@@ -153,6 +153,7 @@ impl Member {
         actions: &mut Vec<Action>,
     ) {
         cx.members = configuration.members.clone();
+        check_given_list(cx, now);
         self.identity.enter(&cx.core, configuration, actions);
         self.refusals.enter(&configuration.members);
         self.summaries.enter(&configuration.members);

@@ -50,7 +50,7 @@ pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
-pub use self::right_to_vote::MetadataWrite;
+pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
 pub use self::service::{Order, ServiceStatus};
 pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, named_by};
 use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};

@@ -93,6 +93,16 @@ impl Reports {
         }
     }
 
+    pub(super) fn tell_outdated_list(&mut self, now: Instant) {
+        if self.said.allows(now, ("outdated list", MemberId::EMPTY)).is_some() {
+            tracing::warn!(
+                "the list of members in this replica's settings is outdated: after the loss of its disk, it could \
+                 found a second, empty set. Before its next start, give it the present members' list and \
+                 wait_for_all_founders, or from protocol version 4 no list (see docs/RECOVERY.md#a-lost-disk)"
+            );
+        }
+    }
+
     pub(super) fn tell_refusal(
         &mut self,
         now: Instant,

@@ -199,7 +199,7 @@ impl Start<'_> {
         let is_vouched = directory.is_vouched();
         let history_beside = opening::history_beside(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
-        files.has_members = self.members.is_some();
+        files.given_members = self.members.cloned();
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
         files.starts_under_repair = repairs.pending.is_some();
         files.history_beside = history_beside;

@@ -4,6 +4,7 @@
 //! | file | job |
 //! |---|---|
 //! | `opening.rs` | at a start: whose directory this is, and whether the given list is its own |
+//! | `given_list.rs` | warns if the given list could found a second set |
 //! | `identity.rs` | keeps the identity file, and the statement that this replica sends |
 //! | `metadata.rs` | makes the small files durable before the records and messages that depend on them |
 //! | `receive.rs` | checks the sender of each message, and answers a refusal |
@@ -12,12 +13,15 @@
 
 pub(super) mod differences;
 mod generations;
+mod given_list;
 mod identity;
 mod metadata;
 pub(crate) mod opening;
 mod receive;
 mod summaries;
 
+pub(super) use self::given_list::check_given_list;
+pub use self::given_list::could_found_second_set;
 pub(super) use self::identity::IdentityState;
 pub(super) use self::metadata::DirectoryMetadata;
 pub use self::metadata::MetadataWrite;
