@@ -49,10 +49,10 @@ impl PacketService {
         }
     }
 
-    /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote or a `ForwardPlaced`. They
-    /// may exceed `max_outstanding` if the peer is connected, because that limit assumes one vote in flight.
-    /// A dropped vote would make the peer fetch all votes in flight, and a dropped `ForwardPlaced` would leave
-    /// its callers without their answers [WIRE-28].
+    /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote or a `ForwardPlaced`.
+    /// They may exceed `max_outstanding` if the peer is connected, because that limit assumes one vote in
+    /// flight. A dropped vote would make the peer fetch all votes in flight, and a dropped `ForwardPlaced`
+    /// would leave its callers without their answers [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);

@@ -161,8 +161,9 @@ settings! {
         /// change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
         /// A new set begins to serve only when all of its initial members are running. With `off`, a majority
-        /// is enough, but the set can lose data: members with empty directories can start it again with an empty
-        /// state while the others are down or loading. In C++ and C#, `Replicated` turns this setting on.
+        /// is enough, but the set can lose data: members with empty directories can start it again with an
+        /// empty state while the others are down or loading. In C++ and C#, `Replicated` turns this setting
+        /// on.
         wait_for_all_founders: bool = "off", by bool, under First;
         /// The member with this id asks to become primary whenever another member has been its primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;

@@ -210,7 +210,8 @@ impl Forwarder {
         self.learned = self.learned.min(cx.accepted.decree());
     }
 
-    /// Whether the newest vote, which was fetched, may hold a batch whose `ForwardPlaced` is still on its way.
+    /// Whether the newest vote, which was fetched, may hold a batch whose `ForwardPlaced` is still on its
+    /// way.
     pub(super) fn awaits_place(&self, cx: &Context, subscription: &Subscription) -> bool {
         let may_hold = |batch: &Batch| {
             batch.place.is_none() && cx.accepted.request_slices().any(|request| batch.payloads[0] == request)

@@ -47,8 +47,8 @@ impl World<'_> {
         before_slip.chain(after_slip).collect()
     }
 
-    /// The oldest configuration on which a call that begins now may base its answer. After a slip, that is the
-    /// newest one in which the set has acknowledged a request.
+    /// The oldest configuration on which a call that begins now may base its answer. After a slip, that is
+    /// the newest one in which the set has acknowledged a request.
     pub(crate) fn configuration_floor(&self) -> u32 {
         if self.is_mixed_up() {
             self.account.number

@@ -1,4 +1,4 @@
-//! Warns while a member is healthy that the list in its settings would be a danger after the loss of its disk.
+//! Warns a healthy member that the list in its settings would be a danger after the loss of its disk.
 //!
 //! A directory with a later configuration overrules that list. An empty directory does not, and its member
 //! asks only the listed members whether the set has a history [V7-54].
