@@ -86,7 +86,6 @@ impl World<'_> {
     pub(super) fn review_members(&mut self) -> Check {
         self.after(REVIEW_INTERVAL, Event::Review);
         self.review_contacts();
-        self.note_partitions();
         self.keep_account();
         self.compare_members()
     }

@@ -1,6 +1,8 @@
 //! Rare courses of events, written as schedules of faults. A pinned seed loses its meaning when the generator
 //! changes, so each test names its faults, and asserts that a run gets where it is meant to.
 
+mod successors;
+
 use std::time::Duration;
 
 use super::disk::{Harm, Loss};

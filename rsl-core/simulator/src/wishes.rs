@@ -5,9 +5,10 @@
 //! |---|---|
 //! | false success | a caller hears that its wish is committed, and no configuration since the call has it |
 //! | moved without its directory | a voter may get the address of another machine |
-//! | new voters are apart | a step gives the set to voters among which no majority has been connected for some seconds |
+//! | left without a handover | a primary proposes a step that takes its own vote |
+//! | two early votes | an unfinished change has given more than one member a vote |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -16,18 +17,17 @@ use super::checker::Violation;
 use super::disk::Crash;
 use super::network::End;
 use super::plan::{member, node_of};
+use super::soundness::voters_of;
 use super::world::{Check, Event, World};
 use rsl_core_node::{Change, Wish, WishState};
 use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
-use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
+use rsl_core_protocol::types::{Configuration, Decree, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
 use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
 
 /// The questions of a call use this connection number plus twice its index, and those to old addresses the next one.
 const FIRST_CONNECTION: u64 = 1 << 61;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// After this time without a connection, no note of the other side counts, even on a slow clock.
-const TIME_TO_MISS_NOTES: Duration = Duration::from_secs(5);
 
 /// One attempt of an operator at one member.
 #[derive(Debug)]
@@ -49,8 +49,6 @@ pub(super) struct Operators {
     calls: Vec<Call>,
     /// The configurations and decrees of the changes that primaries have proposed.
     proposed: BTreeSet<(u32, Decree)>,
-    /// Since when the network has carried nothing between two machines in one of the directions.
-    apart_since: BTreeMap<(usize, usize), Instant>,
 }
 
 impl Operators {
@@ -88,6 +86,7 @@ impl World<'_> {
             _ => Edit::Set(wanted.nodes.clone()),
         };
         self.state_wish(edit, None);
+        self.hinder_successors(wanted);
         for _ in 0..self.rng.below(3) {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.after(pause, Event::InterruptWish);
@@ -104,6 +103,22 @@ impl World<'_> {
             }
             let (pause, edit) = (self.rng.any_scale(Duration::from_secs(4)), self.rng.index(edits.len()));
             self.after(pause, Event::Wish(edits.swap_remove(edit), None));
+        }
+    }
+
+    /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while.
+    fn hinder_successors(&mut self, wanted: &MemberSet) {
+        let voters = voters_of(wanted);
+        if self.is_healed() || self.open().iter().any(|primary| voters.contains(&primary.node)) {
+            return;
+        }
+        for node in voters {
+            let until = self.now + self.rng.millis(200, 12_000);
+            match self.rng.below(4) {
+                0 => self.nodes[node].conditions.unelectable = until,
+                1 => self.nodes[node].conditions.slow_execution = until,
+                _ => {}
+            }
         }
     }
 
@@ -283,45 +298,27 @@ impl World<'_> {
         }
     }
 
-    /// Notes which machines the network keeps apart.
-    pub(super) fn note_partitions(&mut self) {
-        for (one, other) in (0..self.plan.size()).flat_map(|one| (0..one).map(move |other| (one, other))) {
-            if self.network.passes(one, other, self.now) && self.network.passes(other, one, self.now) {
-                self.operators.apart_since.remove(&(one, other));
-            } else {
-                self.operators.apart_since.entry((one, other)).or_insert(self.now);
-            }
-        }
-    }
-
-    /// Checks a vote that a primary has made, if it is the first proposal of the last step of a recorded wish.
+    /// Checks a vote that a primary has made, if it is the first proposal of a step of a wish.
     pub(super) fn check_step(&mut self, primary: usize, vote: &Vote) -> Check {
         let (Some(next), Some(process)) = (vote.reconfiguration(), &self.nodes[primary].process) else {
             return Ok(());
         };
         let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
         let is_direct = self.changes.iter().any(|change| change.proposal.members == **next);
-        if !self.operators.proposed.insert((number, vote.decree()))
-            || is_direct
-            || present.wish(number).is_none()
-        {
+        if !self.operators.proposed.insert((number, vote.decree())) || is_direct {
             return Ok(());
         }
-        self.check_promotions(&present, next)?;
-        self.note_partitions();
-        let are_apart = |one: MemberId, other: MemberId| {
-            let pair = node_of(one).zip(node_of(other)).map(|(one, other)| (one.max(other), one.min(other)));
-            let since = pair.and_then(|pair| self.operators.apart_since.get(&pair));
-            ![one, other].contains(&member(primary))
-                && since.is_some_and(|since| self.now.since(*since) >= TIME_TO_MISS_NOTES)
-        };
-        let could_win = |node: &Node| next.has_majority(|other| !are_apart(node.id, other));
-        // Legacy members do not say whom they hear.
-        if next.voters().ne(present.voters())
-            && !next.voters().any(could_win)
-            && !self.plan.models.contains(&true)
-        {
-            return Err(Violation::new("new voters are apart", format!("node {primary} proposes {next:?}")));
+        if present.wish(number).is_some() {
+            self.check_promotions(&present, next)?;
+        }
+        let broken = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
+        let voters = voters_of(next);
+        // A legacy member cannot be handed the leadership.
+        if !voters.contains(&primary) && !self.plan.models.contains(&true) {
+            return broken("left without a handover");
+        }
+        if next.before_wish(number + 1).is_some_and(|before| voters.len() > before.voters().count() + 1) {
+            return broken("two early votes");
         }
         Ok(())
     }
@@ -356,9 +353,9 @@ impl World<'_> {
     }
 }
 
-/// Whether a configuration has these members, and no wish.
+/// Whether a configuration has these members, or is on its way to them.
 fn has_list((number, members): (u32, &MemberSet), list: &MemberSet) -> bool {
-    members.wish(number).is_none() && holds(members, &Edit::Set(list.nodes.clone()))
+    holds(members.wish(number).as_ref().unwrap_or(members), &Edit::Set(list.nodes.clone()))
 }
 
 #[cfg(test)]
