@@ -219,6 +219,10 @@ impl Member {
             NodeEvent::Packet(from, message, announcement) => {
                 self.receive(cx, now, from, message, announcement.as_deref(), actions)
             }
+            // The legacy library knows neither a handover nor the heartbeats with which one begins.
+            NodeEvent::Engine(Event::HandOver(member)) if self.identity.features_of(member) == Some(0) => {
+                tracing::warn!(%member, "this member has not taken over: the legacy library knows no handover");
+            }
             NodeEvent::Engine(event) => {
                 if let Event::Traffic(member) = event {
                     self.links.note_traffic(now, member);

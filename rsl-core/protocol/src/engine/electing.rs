@@ -2,12 +2,14 @@
 //! transferring leadership.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use super::acceptor::MAX_BALLOT_ID;
 use super::claims::Claim;
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{Destination, QuestionId};
+use super::handover::Cause;
 use super::heartbeats::Heartbeats;
 use super::input::Origin;
 use super::leadership::Reason;
@@ -362,18 +364,46 @@ impl Engine {
             self.prepare();
         }
         match self.handover.take_named() {
-            Some(member) if member == self.cx.settings.member => {
+            Some((member, _)) if member == self.cx.settings.member => {
                 self.out.ask_for_leadership(&self.cx, Named::TransferRequest)
             }
-            Some(member) => self.hand_over_to(member),
+            Some((member, cause)) => self.hand_over_to(member, cause),
             None => {}
         }
         self.handover.advance(&self.cx, &mut self.out, &self.proposer, &self.checkpoints);
+        if self.cx.role == Role::Primary {
+            self.limit_batches();
+        }
     }
 
-    pub(super) fn hand_over_to(&mut self, member: MemberId) {
-        if self.handover.begin(&self.cx, &self.proposer, member) {
-            self.give_up_lease();
+    pub(super) fn hand_over_to(&mut self, member: MemberId, cause: Cause) {
+        if !self.handover.may_begin(&self.cx, &self.proposer, member) {
+            return;
         }
+        let sends_heartbeats = self.cx.version.has_primary_cookie() && self.proposer.holds_office();
+        if cause == Cause::Ordered && sends_heartbeats {
+            self.handover.begin_catch_up(&self.cx, member);
+            // The successor answers heartbeats even if it has not asked for them.
+            self.heartbeats.on_subscribe(&self.cx, member);
+        } else if self.cx.follows(member) && !self.handover.is_catching_up() {
+            self.hold_for(member, Duration::ZERO);
+        }
+    }
+
+    pub(super) fn hold_for(&mut self, successor: MemberId, round_trip: Duration) {
+        self.handover.hold(&self.cx, successor, round_trip);
+        self.give_up_lease();
+    }
+
+    /// Whether this primary is handing its leadership to another member.
+    #[must_use]
+    pub const fn is_handing_over(&self) -> bool {
+        self.handover.is_under_way()
+    }
+
+    /// Whether this primary slows the writes for a successor that is applying its backlog.
+    #[must_use]
+    pub fn slows_for_successor(&self) -> bool {
+        self.handover.brake().is_some()
     }
 }

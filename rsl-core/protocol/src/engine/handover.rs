@@ -1,24 +1,36 @@
 //! Handover: the primary transfers its leadership to a named member, the successor. The primary holds back requests
 //! until the successor has every vote, and then tells the successor to start an election. The election is an ordinary
-//! one, so a handover cannot affect what is chosen.
+//! one, so a handover cannot affect what is chosen. If an operator has ordered the handover, the successor first
+//! [catches up](catch_up) while the writes continue.
 //!
 //! A primary also hands over to itself when a member refuses its votes because of a higher promise: it *outbids* that
 //! promise with a new ballot. The primary first gets one more vote chosen. That vote proves that the owner of the
 //! promised ballot has not won, so the new ballot deposes no other primary.
 
+mod catch_up;
+
 use std::time::Duration;
 
+use self::catch_up::CatchUp;
+pub(super) use self::catch_up::REPORT_INTERVAL;
 use super::checkpointing::Checkpointing;
-use super::context::{Context, Role, Term};
+use super::context::{Context, Role, Term, is_due};
 use super::effect::Destination;
 use super::emitter::Emitter;
+use super::pace::Brake;
 use super::prng::Prng;
 use super::proposer::Proposer;
 use crate::types::{Instant, MemberId, MemberSet, Node, Position};
-use crate::wire::{Named, checksum};
+use crate::wire::{HeartbeatResponse, Named, checksum};
 
-/// The maximum time for which a handover holds back requests while it waits for the successor.
+/// How long a handover holds back requests while it waits for the successor. An ordered one adds `ROUND_TRIPS`.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The round trips of a handover: the last vote, the successor's status round, and `TakeOver` with the Prepare.
+const ROUND_TRIPS: u32 = 3;
+/// A longer round trip counts as this one, so that the hold has a limit.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// Half the time after which a `TakeOver` expires.
+const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const LONGEST_PAUSE: u32 = 8;
 /// How long a member that is preferred as primary follows the same primary before it asks for leadership.
@@ -29,11 +41,22 @@ const ASK_AGAIN: Duration = Duration::from_secs(60);
 /// doubles after each request, because a handover may delay clients.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
+/// Who wants a handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// An operator or the application. The writes may be slowed for it.
+    Ordered,
+    /// The library itself. It costs the clients no more than `TRANSFER_TIMEOUT`.
+    Automatic,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Handover {
     /// The target of a handover that was requested since the last call of the engine. The request comes from an operator, or from this
     /// primary if it falls behind.
-    wanted: Option<MemberId>,
+    wanted: Option<(MemberId, Cause)>,
+    /// The successor while it catches up. It then moves to `successor`.
+    catch_up: Option<CatchUp>,
     successor: Option<Successor>,
     /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are committed.
     outbids: bool,
@@ -79,11 +102,61 @@ fn is_spread_primary(cx: &Context) -> bool {
 struct Successor {
     member: MemberId,
     until: Instant,
-    /// The position of this primary's newest vote when it last sent `TakeOver` to the successor.
-    told: Option<Position>,
+    /// The time that the successor has taken to answer a heartbeat. It is zero in an automatic handover.
+    round_trip: Duration,
+    /// This primary's newest vote when it last sent `TakeOver`, and when it first sent one for that vote.
+    told: Option<(Position, Instant)>,
+    /// When `TakeOver` is sent again. That keeps it valid until a distant successor has ended its status round.
+    repeats_at: Option<Instant>,
+}
+
+impl Successor {
+    fn tell(&mut self, cx: &Context, out: &mut Emitter, is_repeat_due: bool) {
+        let newest = cx.accepted.position();
+        let first_at = match self.told {
+            Some((position, _)) if position == newest && !is_repeat_due => return,
+            Some((position, at)) if position == newest => at,
+            _ => cx.now,
+        };
+        self.told = Some((newest, first_at));
+        let next_at = cx.now + TAKE_OVER_INTERVAL;
+        self.repeats_at = (next_at <= first_at + self.round_trip).then_some(next_at);
+        out.send(cx, Destination::Peer(self.member), Named::TakeOver(cx.term_header()));
+    }
 }
 
 impl Handover {
+    pub(super) const fn is_under_way(&self) -> bool {
+        self.is_catching_up() || self.successor.is_some()
+    }
+
+    pub(super) const fn is_catching_up(&self) -> bool {
+        self.catch_up.is_some()
+    }
+
+    /// The throttling that lets the successor catch up.
+    pub(super) fn brake(&self) -> Option<Brake> {
+        self.catch_up.as_ref()?.brake
+    }
+
+    /// Charges the throttling for one vote with requests.
+    pub(super) const fn spend(&mut self) {
+        if let Some(CatchUp { brake: Some(brake), .. }) = &mut self.catch_up {
+            brake.spend();
+        }
+    }
+
+    /// How long an empty vote is put off, because it would make the successor's Prepare stale.
+    pub(super) fn empty_vote_delay(&self, cx: &Context) -> Duration {
+        if !self.holds_requests() {
+            return Duration::ZERO;
+        }
+        let usual = cx.election_delay / 4;
+        let travel = self.successor.as_ref().map_or(Duration::ZERO, |next| next.round_trip * ROUND_TRIPS);
+        // Without fast fail-over, only votes keep the other members from starting an election.
+        usual + if cx.settings.fast_failover { travel } else { travel.min(usual) }
+    }
+
     /// Whether queued requests have to wait.
     pub(super) const fn holds_requests(&self) -> bool {
         self.successor.is_some() || self.outbids
@@ -102,25 +175,29 @@ impl Handover {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.successor.as_ref().map(|successor| successor.until)
+        match &self.successor {
+            Some(Successor { until, repeats_at, .. }) => Some(repeats_at.map_or(*until, |at| at.min(*until))),
+            None => self.catch_up.as_ref().map(CatchUp::deadline),
+        }
     }
 
     pub(super) const fn role_changed(&mut self) {
+        self.catch_up = None;
         self.successor = None;
         self.asks_at = None;
         self.outbids = false;
         self.needs_vote = false;
     }
 
-    pub(super) const fn name_successor(&mut self, member: MemberId) {
-        self.wanted = Some(member);
+    pub(super) const fn name_successor(&mut self, member: MemberId, cause: Cause) {
+        self.wanted = Some((member, cause));
     }
 
     pub(super) const fn is_requested(&self) -> bool {
         self.wanted.is_some()
     }
 
-    pub(super) const fn take_named(&mut self) -> Option<MemberId> {
+    pub(super) const fn take_named(&mut self) -> Option<(MemberId, Cause)> {
         self.wanted.take()
     }
 
@@ -170,15 +247,34 @@ impl Handover {
         }
     }
 
-    /// Starts a handover to `member` if possible. Returns true if the handover has started.
-    pub(super) fn begin(&mut self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
-        let begins =
-            proposer.leads(cx) && !self.holds_requests() && cx.is_voter(member) && cx.follows(member);
-        if begins {
-            tracing::info!(%member, "leadership is handed over");
-            self.successor = Some(Successor { member, until: cx.now + TRANSFER_TIMEOUT, told: None });
+    pub(super) fn may_begin(&self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
+        proposer.leads(cx) && !self.holds_requests() && cx.is_voter(member)
+    }
+
+    /// Lets `member` catch up. A repeated order prolongs the wait, and one for another member replaces it.
+    pub(super) fn begin_catch_up(&mut self, cx: &Context, member: MemberId) {
+        match &mut self.catch_up {
+            Some(catch_up) if catch_up.member == member => catch_up.ordered_at = cx.now,
+            _ => self.catch_up = Some(CatchUp::new(cx, member)),
         }
-        begins
+    }
+
+    /// Handles a member's answer to a heartbeat. Returns true if it is the successor, and has caught up.
+    pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, response: &HeartbeatResponse) -> bool {
+        self.catch_up
+            .as_mut()
+            .is_some_and(|catch_up| catch_up.member == member && catch_up.on_report(cx, response))
+    }
+
+    /// Holds back the requests, so that `member` can take over.
+    pub(super) fn hold(&mut self, cx: &Context, member: MemberId, round_trip: Duration) {
+        tracing::info!(%member, "leadership is handed over");
+        let round_trip = round_trip.min(MAX_ROUND_TRIP);
+        let until = cx.now + TRANSFER_TIMEOUT + round_trip * ROUND_TRIPS;
+        // A member does not acknowledge the votes that it has fetched.
+        self.needs_vote |= !cx.follows(member);
+        self.catch_up = None;
+        self.successor = Some(Successor { member, until, round_trip, told: None, repeats_at: None });
     }
 
     /// Starts to raise this primary's ballot above the ballot that a member has promised. Returns false if that is not allowed now.
@@ -223,7 +319,17 @@ impl Handover {
         // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an empty vote, which a draining
         // primary never proposes, so the queued requests would be blocked for ever.
         self.outbids &= !proposer.is_draining();
+        if let Some(catch_up) = &mut self.catch_up {
+            if cx.now >= catch_up.gives_up_at() {
+                let member = catch_up.member;
+                tracing::warn!(%member, "this member has not taken over: it is down, saves, or has not applied its backlog in time");
+                self.catch_up = None;
+            } else if is_due(catch_up.releases_brake_at(), cx.now) {
+                catch_up.brake = None;
+            }
+        }
         let Some(successor) = &mut self.successor else { return };
+        let is_repeat_due = successor.repeats_at.take_if(|at| *at <= cx.now).is_some();
         let member = successor.member;
         let newest = cx.accepted.position();
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
@@ -232,11 +338,8 @@ impl Handover {
             self.successor = None;
             self.needs_vote = true;
             tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
-        } else if !proposer.has_votes_in_flight()
-            && acknowledged == Some(newest.decree)
-            && successor.told.replace(newest) != Some(newest)
-        {
-            out.send(cx, Destination::Peer(member), Named::TakeOver(cx.term_header()));
+        } else if !proposer.has_votes_in_flight() && acknowledged == Some(newest.decree) {
+            successor.tell(cx, out, is_repeat_due);
         }
     }
 }

@@ -100,7 +100,7 @@ impl Heartbeats {
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
         // If the members' settings differ, the shortest heartbeat period applies.
         if let Some(period) = response.period {
-            self.next_at = self.next_at.min(self.last + period.max(SHORTEST_PERIOD));
+            self.repeat_within(period.max(SHORTEST_PERIOD));
         }
         if !response.wants_to_save {
             self.saver.take_if(|saver| *saver == member);
@@ -132,6 +132,11 @@ impl Heartbeats {
     /// Makes the next heartbeat due at once, because the primary has new information for the members that receive heartbeats.
     pub(super) const fn hasten(&mut self, cx: &Context) {
         self.next_at = cx.now;
+    }
+
+    /// Makes the next heartbeat due no later than `period` after the last one.
+    pub(super) fn repeat_within(&mut self, period: Duration) {
+        self.next_at = self.next_at.min(self.last + period);
     }
 
     pub(super) fn due_at(&self, proposer: &Proposer) -> Option<Instant> {

@@ -20,10 +20,30 @@ const NEAR: u64 = 4;
 
 /// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary credit for further proposals.
 #[derive(Clone, Copy, Debug)]
-struct Brake {
+pub(super) struct Brake {
     member: MemberId,
     is_near: bool,
     credit: u64,
+}
+
+impl Brake {
+    /// Throttles the writes for a member that is far behind.
+    pub(super) const fn new(member: MemberId) -> Brake {
+        Brake { member, is_near: false, credit: 0 }
+    }
+
+    pub(super) const fn earn(&mut self, decrees: u64) {
+        let earned = decrees.saturating_mul(if self.is_near { NEAR } else { FAR });
+        self.credit = self.credit.saturating_add(earned);
+    }
+
+    pub(super) const fn spend(&mut self) {
+        self.credit = self.credit.saturating_sub(VOTE);
+    }
+
+    pub(super) const fn holds_requests(self) -> bool {
+        self.credit < VOTE
+    }
 }
 
 /// The execution progress of one member.
@@ -111,9 +131,7 @@ impl Pace {
         let known = self.members.entry(member).or_insert(Execution { executed, worked_at: Instant(0) });
         if executed > known.executed {
             if let Some(brake) = self.brake.as_mut().filter(|brake| brake.member == member) {
-                let earned =
-                    (executed.0 - known.executed.0).saturating_mul(if brake.is_near { NEAR } else { FAR });
-                brake.credit = brake.credit.saturating_add(earned);
+                brake.earn(executed.0 - known.executed.0);
             }
             *known = Execution { executed, worked_at: cx.now };
         }
@@ -162,11 +180,13 @@ impl Pace {
 
     /// Whether queued requests have to wait.
     pub(super) fn holds_requests(&self) -> bool {
-        self.brake.is_some_and(|brake| brake.credit < VOTE)
+        self.brake.is_some_and(Brake::holds_requests)
     }
 
     /// While writes are throttled, charges the cost of proposing one queued vote against the primary's credit.
-    pub(super) fn spend(&mut self) {
-        self.brake.iter_mut().for_each(|brake| brake.credit = brake.credit.saturating_sub(VOTE));
+    pub(super) const fn spend(&mut self) {
+        if let Some(brake) = &mut self.brake {
+            brake.spend();
+        }
     }
 }

@@ -138,9 +138,8 @@ impl Proposer {
         self.awaits_identity.is_some()
     }
 
-    /// Sets whether the writes are slowed, and returns the previous value.
-    pub(super) const fn set_slowed(&mut self, yes: bool) -> bool {
-        mem::replace(&mut self.is_slowed, yes)
+    pub(super) const fn set_slowed(&mut self, yes: bool) {
+        self.is_slowed = yes;
     }
 
     /// Returns the time since which this primary has been waiting without progress. While it waits for a vote in flight, any commit or the

@@ -1,12 +1,12 @@
 //! The procedures of a primary: propose a vote, act when a majority has accepted it, and send heartbeats.
 
-use std::time::Duration;
-
 use super::context::{Role, is_due};
 use super::core::Engine;
 use super::effect::{AbortReason, Apply, Destination, Effect, StopReason};
+use super::handover::{Cause, REPORT_INTERVAL};
 use super::leadership::Reason;
 use super::lease::majority_lease;
+use super::pace::Brake;
 use super::proposer::{Outstanding, Proposal, Share, abort_calls};
 use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
@@ -55,7 +55,9 @@ impl Engine {
     pub(super) fn takes_queued(&self) -> bool {
         // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it would not get the members'
         // progress reports that end the throttling.
-        let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
+        let lacks_credit =
+            self.pace.holds_requests() || self.handover.brake().is_some_and(Brake::holds_requests);
+        let is_braked = lacks_credit && !self.proposer.is_draining();
         self.proposer.has_queued_votes()
             && !self.handover.holds_requests()
             && !is_braked
@@ -85,6 +87,7 @@ impl Engine {
         {
             if takes_queued {
                 self.pace.spend();
+                self.handover.spend();
             }
             self.tell_places(vote.decree(), shares);
             if vote.relinquish() {
@@ -238,9 +241,7 @@ impl Engine {
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        // Delay the empty vote during a handover. The successor's Prepare needs a disk write, and a new vote during that write would make
-        // the Prepare stale.
-        let grace = if self.handover.holds_requests() { self.cx.election_delay / 4 } else { Duration::ZERO };
+        let grace = self.handover.empty_vote_delay(&self.cx);
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
@@ -284,10 +285,14 @@ impl Engine {
     fn send_heartbeats(&mut self) {
         let (is_idle, asks_for_lease) = (self.needs_no_vote(), self.asks_for_lease());
         self.heartbeats.broadcast(&self.cx, &mut self.out, &self.proposer, is_idle, asks_for_lease);
+        if self.handover.is_catching_up() {
+            self.heartbeats.repeat_within(REPORT_INTERVAL);
+        }
         self.review_pace();
     }
 
     fn review_pace(&mut self) {
+        let was_braking = self.pace.is_braking();
         // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat would end the slowdown.
         if self.heartbeats.has_subscribers() {
             self.pace.review(&self.cx)
@@ -297,11 +302,16 @@ impl Engine {
         if let Some(member) = self.pace.better_primary(&self.cx) {
             RareBranch::BacklogHandedOver.reached();
             tracing::warn!(%member, "the application on this primary falls behind: it hands over (see docs/RECOVERY.md#the-application-is-slow-or-hangs)");
-            self.handover.name_successor(member);
+            self.handover.name_successor(member, Cause::Automatic);
         }
-        if !self.proposer.set_slowed(self.pace.is_braking()) && self.pace.is_braking() {
+        self.limit_batches();
+        if !was_braking && self.pace.is_braking() {
             self.out.report(Report::NoSuccessorNear);
         }
+    }
+
+    pub(super) fn limit_batches(&mut self) {
+        self.proposer.set_slowed(self.pace.is_braking() || self.slows_for_successor());
     }
 
     pub(super) fn on_heartbeat_response(&mut self, member: MemberId, response: &HeartbeatResponse) {
@@ -314,6 +324,11 @@ impl Engine {
         }
         self.pace.on_report(&self.cx, member, response.executed);
         self.leadership.note_response(&self.cx, member);
+        if self.handover.on_report(&self.cx, member, response)
+            && self.handover.may_begin(&self.cx, &self.proposer, member)
+        {
+            self.hold_for(member, self.cx.now.since(response.at));
+        }
     }
 
     fn asks_for_lease(&self) -> bool {

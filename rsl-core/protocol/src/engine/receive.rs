@@ -3,7 +3,7 @@
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{Destination, Effect};
-use super::handover::TRANSFER_TIMEOUT;
+use super::handover::{Cause, TRANSFER_TIMEOUT};
 use super::input::{Direction, Origin};
 use super::log_book::AcceptorState;
 use super::membership::on_join_request;
@@ -362,9 +362,9 @@ impl Engine {
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
-            Named::TransferRequest(_) => self.hand_over_to(header.member),
+            Named::TransferRequest(_) => self.hand_over_to(header.member, Cause::Ordered),
             Named::PreferredTransferRequest(_) if self.handover.yields_to_preferred(&self.cx) => {
-                self.hand_over_to(header.member)
+                self.hand_over_to(header.member, Cause::Automatic)
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{AbortReason, Destination, Effect, Output, QuestionId};
+use super::handover::Cause;
 use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
 use super::leadership::{Candidacy, Reason, Tenure};
@@ -133,7 +134,7 @@ impl Engine {
                 }
             }
             Event::Traffic(member) => self.leadership.note_traffic(member),
-            Event::HandOver(member) => self.handover.name_successor(member),
+            Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
             Event::SaveCheckpoint(decree) => self.checkpoints.want(decree),
             Event::OrderCheckpoint(decree) => self.checkpoints.order(&self.cx, decree),
             Event::Substitutes(offer) => self.checkpoints.substitute(&self.cx, offer),

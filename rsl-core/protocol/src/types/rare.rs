@@ -142,6 +142,8 @@ branches! {
     DigestFailed,
     /// A state contradicts the first digest that it meets after it was loaded or copied.
     LoadRefuted,
+    /// A primary slows the writes, so that the successor of a handover catches up.
+    SlowedForSuccessor,
 }
 
 thread_local! {

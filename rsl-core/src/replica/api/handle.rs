@@ -241,9 +241,11 @@ impl Replica {
         self.command(Command::AttemptPromotion);
     }
 
-    /// Hands leadership to `member`, which must be a voting member. Call this method on the primary or on `member` itself. During the
-    /// handover, requests wait for up to a second, and then end with `NotPrimary`. Nothing happens if `member` does not follow the primary,
-    /// declines, or runs an earlier release. [`leader`](Self::leader) shows the result.
+    /// Hands leadership to `member`, which must be a voting member. Call this method on the primary or on
+    /// `member` itself. That member has ten seconds from the last call to apply its backlog, and the writes
+    /// are slowed if need be. Requests then wait for up to a second and three round trips, and end with
+    /// `NotPrimary`. Nothing happens if `member` does not follow the primary, declines, or runs the legacy
+    /// library. [`leader`](Self::leader) shows the result.
     pub fn hand_over_to(&self, member: MemberId) {
         self.shared().mailbox.event(Event::HandOver(member));
     }

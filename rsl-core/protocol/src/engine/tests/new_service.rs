@@ -169,8 +169,10 @@ fn nobody_else_leads_during_a_lease_unless_it_is_handed_over() {
     let second = others(first)[0];
     assert!(has_lease(&cluster, first));
     notice(&mut cluster, first, Event::HandOver(id(second)));
-    assert!(!has_lease(&cluster, first));
-    cluster.run_until(DELAY / 2, |cluster| has_lease(cluster, second));
+    cluster.run_until(DELAY / 2, |cluster| {
+        assert!(!(has_lease(cluster, first) && has_lease(cluster, second)));
+        has_lease(cluster, second)
+    });
 
     let until = cluster.replicas[&second].engine.lease_until().unwrap();
     cluster.cut = vec![second];

@@ -248,10 +248,46 @@ fn requests_wait_one_second_for_a_successor_that_declines() {
     cluster.replicas.get_mut(&(primary % 3 + 1)).unwrap().may_lead = false;
     let replica = cluster.replicas.get_mut(&primary).unwrap();
     replica.queued.push(Event::HandOver(id(primary % 3 + 1)));
-    replica.replicate(1, "held");
+    cluster.run_until(SECOND, |cluster| cluster.replicas[&primary].engine.handover.holds_requests());
+    cluster.replicas.get_mut(&primary).unwrap().replicate(1, "held");
     cluster.run(SECOND / 2);
     assert!(!is_executed(&cluster, primary, 1));
     cluster.run_until(SECOND, |cluster| is_executed(cluster, primary, 1));
+}
+
+/// The successor is two seconds behind, and applies the decrees just as fast as they come [V7-57].
+#[test]
+fn writes_continue_while_a_successor_catches_up_or_hangs() {
+    for hangs in [false, true] {
+        let mut cluster = with_voters(3, 3);
+        cluster.run(5 * SECOND);
+        let primary = cluster.primary().unwrap();
+        let successor = primary % 3 + 1;
+        cluster.replicas.get_mut(&successor).unwrap().hold_execution = true;
+        let mut answered = Vec::new();
+        for token in 1..=200 {
+            let replica = cluster.replicas.get_mut(&primary).unwrap();
+            if !replica.engine.is_primary() {
+                break;
+            }
+            replica.replicate(token, "work");
+            answered.push(replica.ended().len());
+            if token == 40 {
+                replica.queued.push(Event::HandOver(id(successor)));
+            }
+            let replica = cluster.replicas.get_mut(&successor).unwrap();
+            let status = replica.engine.status();
+            if token >= 40 && !(hangs && token >= 60) && status.executed < status.passed {
+                replica.execute(status.executed.0 + 1, false);
+            }
+            cluster.run(SECOND / 20);
+        }
+        cluster.run(SECOND);
+        assert_eq!(cluster.primary(), Some(if hangs { primary } else { successor }));
+        assert!(!cluster.replicas[&primary].engine.is_handing_over());
+        let longest_pause = answered.chunk_by(usize::eq).map(<[usize]>::len).max().unwrap();
+        assert!(longest_pause <= if hangs { 25 } else { 12 }, "{answered:?}");
+    }
 }
 
 /// [HARD-323]

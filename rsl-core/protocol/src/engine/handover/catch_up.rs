@@ -1,0 +1,92 @@
+//! The first phase of a handover that an operator has ordered: the successor applies its backlog while the
+//! writes continue. It can stand for election only when it has applied every committed decree [V7-57].
+//!
+//! The phase has rounds. A round ends when the successor has applied what was committed at its start, and a
+//! short round ends the phase. After a long one the primary slows the writes, so that the rounds get shorter.
+
+use std::time::Duration;
+
+use super::TRANSFER_TIMEOUT;
+use crate::engine::context::Context;
+use crate::engine::pace::Brake;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+use crate::wire::HeartbeatResponse;
+
+/// The time between two heartbeats in this phase. The successor reports its progress in its answers.
+pub(in crate::engine) const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// A successor with this backlog is idle well before its `TakeOver` expires.
+const SHORT_ROUND: Duration = Duration::from_millis(250);
+/// An order lasts this long unless it is repeated, so that it does not outlive its caller by much.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The primary gives up a successor that applies nothing for this long: it is down, hangs, or saves.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    pub(super) member: MemberId,
+    pub(super) ordered_at: Instant,
+    round_began_at: Instant,
+    /// The last committed decree at the start of the round.
+    goal: Decree,
+    /// The last decree that the successor has reported as applied.
+    executed: Option<Decree>,
+    /// When the successor was last seen to work on its backlog.
+    worked_at: Instant,
+    pub(super) brake: Option<Brake>,
+}
+
+impl CatchUp {
+    pub(super) const fn new(cx: &Context, member: MemberId) -> CatchUp {
+        CatchUp {
+            member,
+            ordered_at: cx.now,
+            round_began_at: cx.now,
+            goal: cx.passed,
+            executed: None,
+            worked_at: cx.now,
+            brake: None,
+        }
+    }
+
+    /// Handles the successor's answer to a heartbeat. Returns true if it has caught up.
+    pub(super) fn on_report(&mut self, cx: &Context, response: &HeartbeatResponse) -> bool {
+        let Some(executed) = response.executed else {
+            // The first release 1.0.0 sends neither field, so there is nothing to wait for.
+            return response.period.is_none();
+        };
+        // The round is measured between the departures of two heartbeats, so distance does not lengthen it.
+        let is_short = response.at.since(self.round_began_at) <= SHORT_ROUND;
+        let applied = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));
+        self.executed = self.executed.max(Some(executed));
+        // One decree may take long. The successor does not count as hung while this primary is no faster.
+        if applied > 0 || cx.executed < self.goal {
+            self.worked_at = cx.now;
+            if !is_short && self.brake.is_none() {
+                RareBranch::SlowedForSuccessor.reached();
+                self.brake = Some(Brake::new(self.member));
+            }
+        }
+        if let Some(brake) = &mut self.brake {
+            brake.earn(applied);
+        }
+        if executed < self.goal {
+            return false;
+        }
+        self.round_began_at = cx.now;
+        self.goal = cx.passed;
+        is_short
+    }
+
+    pub(super) fn gives_up_at(&self) -> Instant {
+        (self.ordered_at + ORDER_TIMEOUT).min(self.ordered_at.max(self.worked_at) + PROGRESS_TIMEOUT)
+    }
+
+    /// When the writes stop waiting for a successor that makes no progress.
+    pub(super) fn releases_brake_at(&self) -> Option<Instant> {
+        self.brake.is_some().then(|| self.worked_at + TRANSFER_TIMEOUT)
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.releases_brake_at().map_or(self.gives_up_at(), |at| at.min(self.gives_up_at()))
+    }
+}
