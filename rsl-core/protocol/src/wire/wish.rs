@@ -14,6 +14,11 @@ use crate::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVer
 
 const MAGIC: &[u8; 8] = b"RSLWISH1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
+/// The marks of the present members. A promoted member was there before the change, but had no vote. Release
+/// 1.2.0 takes it for an unchanged one.
+const UNCHANGED: u8 = 0;
+const ADDED: u8 = 1;
+const PROMOTED: u8 = 2;
 
 impl MemberSet {
     /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie. `None` if the cookie has no
@@ -23,12 +28,20 @@ impl MemberSet {
         self.with_wish_from(number, wanted, self)
     }
 
-    /// Like [`with_wish`](Self::with_wish), but also records which members the change has added so far. `before` is the member set from
-    /// before the operator's request.
+    /// Like [`with_wish`](Self::with_wish), but also records which members the change has added or promoted
+    /// so far. `before` is the member set from before the operator's request.
     #[must_use]
     pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
-        let added: Vec<u8> = self.nodes.iter().map(|node| u8::from(!before.contains(node.id))).collect();
-        let wanted = [&encoded(wanted)[..], if added.contains(&1) { &added } else { &[] }].concat();
+        let mark = |node: &Node| match before.get(node.id) {
+            None => ADDED,
+            Some(old) if node.is_voting() && !old.is_voting() => PROMOTED,
+            Some(_) => UNCHANGED,
+        };
+        let mut marks: Vec<u8> = self.nodes.iter().map(mark).collect();
+        if marks.iter().all(|mark| *mark == UNCHANGED) {
+            marks.clear();
+        }
+        let wanted = [&encoded(wanted)[..], &marks].concat();
         let (sum, length) = (self.seal(number, &wanted), u32::try_from(wanted.len()).ok()?);
         let cookie = [&self.cookie[..], &wanted, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
         (cookie.len() <= MAX_MEMBER_SET_COOKIE)
@@ -56,16 +69,20 @@ impl MemberSet {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// Returns the current members, without those added by the [pending membership change](Self::wish). If release 1.1.0 wrote the cookie,
-    /// returns all members, because that release does not record additions.
+    /// Returns the current members, without the members and the vote that the [pending change](Self::wish) has
+    /// added. If release 1.1.0 wrote the cookie, returns all members, because it does not record additions.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
-        let (wanted, added) = self.read_wish(number)?;
-        let earlier = self.nodes.iter().enumerate().filter(|(place, _)| added.get(*place) != Some(&1));
-        Some(MemberSet { nodes: earlier.map(|(_, node)| node.clone()).collect(), cookie: wanted.cookie })
+        let (wanted, marks) = self.read_wish(number)?;
+        let earlier = self.nodes.iter().enumerate().filter_map(|(place, node)| match marks.get(place) {
+            Some(&ADDED) => None,
+            Some(&PROMOTED) => Some(node.voting(false)),
+            _ => Some(node.clone()),
+        });
+        Some(MemberSet { nodes: earlier.collect(), cookie: wanted.cookie })
     }
 
-    /// Decodes the requested members from the cookie. Also returns the bytes that follow that list, which flag the added members.
+    /// Decodes the requested members from the cookie. Also returns the marks that follow that list.
     fn read_wish(&self, number: u32) -> Option<(MemberSet, Bytes)> {
         let (cookie, wish, _) =
             self.split_cookie().filter(|(_, wish, sum)| *sum == self.seal(number, wish))?;
@@ -146,6 +163,7 @@ pub enum Obstacle {
     /// A later request for other members, or a forced change, has replaced this request.
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
+    /// Only a primary with release 1.2.0 reports this.
     Apart(Vec<MemberId>),
     /// The primary has never heard from these members, so it does not know whether their release supports non-voting members.
     UnknownRelease(Vec<MemberId>),
@@ -168,7 +186,7 @@ impl fmt::Display for Obstacle {
             Obstacle::CatchUp(ids) => write!(
                 f,
                 "{} (see docs/RECOVERY.md#a-member-falls-behind)",
-                each(ids, "catches up, loads its state or is down")
+                each(ids, "catches up, loads its state or is down, or the primary does not reach it")
             ),
             Obstacle::NoMajority(ids) => {
                 write!(f, "the new set would have no majority: {}", each(ids, "does not answer, or has acknowledged no vote lately"))
@@ -265,6 +283,11 @@ mod tests {
         let noted = present.with_wish_from(5, &set(&[1, 4], "").nodes, &set(&[1, 2], "")).unwrap();
         assert_eq!((noted.wish(5), noted.before_wish(5)), (recorded.wish(5), Some(set(&[1, 2], "own"))));
         assert_eq!(recorded.before_wish(5).as_ref(), Some(&present));
+        let mut standby = present.clone();
+        standby.nodes[2] = standby.nodes[2].voting(false);
+        let promoted = present.with_wish_from(5, &set(&[1, 4], "").nodes, &standby).unwrap();
+        assert_eq!(promoted.read_wish(5).unwrap().1, [0, 0, 2][..], "release 1.2.0 looks only for a 1");
+        assert_eq!((promoted.wish(5), promoted.before_wish(5)), (recorded.wish(5), Some(standby)));
         let moved = MemberSet { nodes: set(&[7], "").nodes, ..recorded.clone() };
         assert_eq!(
             [recorded.wish(6), moved.wish(5), present.wish(5), present.without_wish()],

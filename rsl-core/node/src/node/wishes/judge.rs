@@ -17,7 +17,7 @@ pub(crate) struct Lists {
     pub(crate) present: MemberSet,
     /// The target members of the membership change in progress, or the current members if there is no such change.
     pub(crate) wanted: MemberSet,
-    /// The current members, excluding any that the pending change has added.
+    /// The current members, without the members and the vote that the pending change has added.
     pub(crate) before: MemberSet,
     pub(crate) has_wish: bool,
 }
@@ -90,7 +90,7 @@ impl Lists {
             Edit::Add(node) => match (present.get(node.id), wanted.get(node.id)) {
                 (None, None) => members.nodes.push(node.clone()),
                 (Some(known), _)
-                    if known.is_voting() || !stays_reachable(known, &completed(present, node)) =>
+                    if votes(before, node.id) || !stays_reachable(known, &completed(present, node)) =>
                 {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
@@ -122,6 +122,11 @@ impl Lists {
         Ok(members)
     }
 
+    /// The successor that has got its vote before the last step of the unfinished change.
+    pub(super) fn early_voter(&self) -> Option<MemberId> {
+        self.present.voters().map(|node| node.id).find(|member| !votes(&self.before, *member))
+    }
+
     /// The index of a member in the target member list.
     fn place(&self, id: MemberId) -> Result<usize, Misfit> {
         self.wanted.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
@@ -140,9 +145,9 @@ impl Lists {
     /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter is meant to replace current
     /// voters.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
-        let is_dropped = |node: &&Node| !votes(&self.present, node.id) && !votes(after, node.id);
+        let is_dropped = |node: &&Node| !votes(&self.before, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
-            self.present.voters().filter(|node| !votes(&self.wanted, node.id)).cloned().collect();
+            self.before.voters().filter(|node| !votes(&self.wanted, node.id)).cloned().collect();
         match self.wanted.voters().find(is_dropped).filter(|_| !leaving.is_empty()) {
             Some(Node { id, .. }) => Err(Misfit::Wrong(format!(
                 "without member {id}, the unfinished change would still take the vote of {}: {RESTATE}",

@@ -2,29 +2,22 @@
 //! configuration, commits that member's proposed list, and carries out the steps [V7-56].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Poll;
+use super::attempts::Attempts;
 use super::judge::{is_same, votes};
 use super::notes::Moment;
 use super::step::{Facts, Step, needs_known_releases, next_step};
 use crate::engine::{Command, Engine, Event, PeerVote, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
-use crate::types::{Ballot, Instant, MemberId, MemberSet, Node, RareBranch};
-use crate::wire::{Announcement, Echo, Obstacle, WishOffer};
-
-/// How long a leaving primary waits for its successor to take over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A handover holds the writes back. So the time between two attempts grows by the first value with each failure, up to the second.
-const HANDOVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
+use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, RareBranch};
+use crate::wire::{Announcement, Obstacle, WishOffer};
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 /// The sequence number of the last `MemberNote` received from each member.
 type Rounds = Vec<(MemberId, u64)>;
-/// The newest acknowledgement of each member.
-type Votes = Vec<(MemberId, PeerVote)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
@@ -35,31 +28,12 @@ pub(super) struct Leading {
     /// since the start.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
-    /// The moment at which the next step of the membership change became due, and the acknowledgements at that moment. A member counts as
-    /// alive only if it has acknowledged a further entry since then, because it may have crashed just before, or its disk may have failed.
-    due_since: Option<(Moment, Votes)>,
-    handover: Option<Handover>,
-}
-
-/// The last attempt of a leaving primary to hand over.
-#[derive(Clone, Copy, Debug)]
-struct Handover {
-    configuration: u32,
-    successor: MemberId,
-    begun_at: Instant,
-    /// How many attempts this member has made in that configuration, including this one.
-    count: u32,
-}
-
-impl Handover {
-    fn has_failed(self, now: Instant) -> bool {
-        now.since(self.begun_at) >= HANDOVER_TIMEOUT
-    }
-
-    fn may_repeat(self, now: Instant) -> bool {
-        let (step, longest) = HANDOVER_BACKOFF;
-        now.since(self.begun_at) >= (step * self.count).min(longest)
-    }
+    /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
+    /// one, because it may have crashed just before, or its disk may have failed.
+    due_since: Option<Decree>,
+    attempts: Attempts,
+    /// The early voter of a wish that could not be recorded, with the number of its configuration.
+    unrecorded_voter: Option<(u32, MemberId)>,
 }
 
 /// The primary's report to the other members on the progress of a membership change.
@@ -90,6 +64,7 @@ impl Leading {
         if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
             cx.events.push(Event::Command(Command::AttemptPromotion));
         }
+        self.attempts.note_success(poll);
         let term = (status.configuration, status.promised);
         let (due_since, confirming) = (self.due_since.take(), self.confirming.take());
         if status.role != Role::Primary || !cx.state.request_queue.is_open() {
@@ -118,7 +93,13 @@ impl Leading {
             }
         }
         if offer.is_some() || lists.has_wish {
-            report.obstacle = Some(self.take_step(cx, poll, offer, due_since));
+            report.obstacle = Some(match self.take_step(cx, poll, offer, due_since) {
+                // The operator needs to hear of the failures, and not of the next attempt.
+                Obstacle::Changing if !self.attempts.failed.is_empty() => {
+                    Obstacle::NoSuccessor(self.attempts.failed.clone())
+                }
+                obstacle => obstacle,
+            });
         }
         report
     }
@@ -130,11 +111,14 @@ impl Leading {
         cx: &mut Context,
         poll: &Poll<'_>,
         offer: Option<&WishOffer>,
-        due_since: Option<(Moment, Votes)>,
+        due_since: Option<Decree>,
     ) -> Obstacle {
         let Poll { now, own, status, lists, notes, peers, .. } = *poll;
         let (term, wanted) =
             ((status.configuration, status.promised), offer.map_or(&lists.wanted, |offer| &offer.members));
+        if self.attempts.follow(cx, now, wanted) {
+            return Obstacle::Changing;
+        }
         let has = |member, feature| {
             let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
             let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
@@ -148,29 +132,28 @@ impl Leading {
             (member == own || status.votes.iter().any(lately))
                 && echo(member).is_none_or(|echo| echo.has_state)
         };
-        let hears = |member, other| {
-            let has_heard = |echo: &Echo| echo.heard.iter().any(|(heard, _)| *heard == other);
-            has(other, Announcement::WISHES) != Some(true) || echo(member).is_none_or(has_heard)
-        };
         let is_forced = offer.is_some_and(|offer| offer.is_forced);
-        let handover = self.handover.filter(|last| last.configuration == status.configuration);
+        let lacks_non_voting = |member| has(member, Announcement::OPERATIONS) == Some(false);
+        let early_voter = match self.unrecorded_voter {
+            // Beside such a member, no vote may be taken back.
+            _ if lists.present.nodes.iter().any(|node| lacks_non_voting(node.id)) => None,
+            Some((number, member)) if number == lists.number && votes(&lists.present, member) => Some(member),
+            _ => lists.early_voter(),
+        };
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
-            failed_handovers: handover.map_or(0, |last| last.count - u32::from(!last.has_failed(now)))
-                as usize,
+            failed: &self.attempts.failed,
+            is_pausing: self.attempts.is_pausing(now),
+            early_voter,
             is_forced,
             is_list: offer.is_some_and(|offer| offer.is_patient) && !is_forced,
             follows: &|member| follows(member) || (is_forced && votes(&lists.present, member)),
-            hears: &|member, other| is_forced || hears(member, other),
             is_ready: &|member| poll.is_ready(member),
-            is_busy: &|member| notes.of(now, member, lists.number).is_some_and(|note| !note.is_ready),
-            is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
+            lacks_non_voting: &lacks_non_voting,
             takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
         };
         let step = next_step(lists, wanted, &facts);
-        let (since, earlier_votes) =
-            due_since.unwrap_or_else(|| (notes.moment(now, status), status.votes.clone()));
         if let Step::Change(nodes) = &step
             && !is_forced
             && !cx.core.is_pipelining()
@@ -182,32 +165,20 @@ impl Leading {
                 return Obstacle::UnknownRelease(unheard);
             }
         }
-        if let (Step::HandOver(_), Some(last)) = (&step, handover.filter(|last| !last.may_repeat(now))) {
-            return if last.has_failed(now) {
-                Obstacle::NoSuccessor(vec![last.successor])
-            } else {
-                Obstacle::Changing
-            };
-        }
-        let has_written = |member: MemberId| {
-            let decree = |all: &[(MemberId, PeerVote)]| {
-                all.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote.decree)
-            };
-            member == own || decree(&status.votes) > decree(&earlier_votes)
+        let since = due_since.unwrap_or(status.accepted.decree);
+        let has_written = |member| {
+            member == own || status.votes.iter().any(|(id, vote)| *id == member && vote.decree > since)
         };
-        let lives = |member| {
-            (facts.follows)(member)
-                && (is_forced || (notes.has_followed(status, member, since) && has_written(member)))
-        };
+        let lives = |member| (facts.follows)(member) && (is_forced || has_written(member));
         if !matches!(step, Step::Wait(_))
             && next_step(lists, wanted, &Facts { follows: &lives, ..facts }) != step
         {
             // An idle set writes no entry by itself.
-            if status.accepted.decree == since.accepted {
+            if status.accepted.decree == since {
                 cx.events.push(Event::NeedsVote);
                 cx.wants_links = true;
             }
-            self.due_since = Some((since, earlier_votes));
+            self.due_since = Some(since);
             return Obstacle::Changing;
         }
         // The target member list is stored in the configuration cookie only if every member's release supports that. An earlier release
@@ -228,21 +199,16 @@ impl Leading {
             }
             Step::Change(nodes) => (nodes, Obstacle::Changing),
             Step::HandOver(successor) => {
-                RareBranch::LeftForWish.reached();
-                let count = handover.map_or(1, |last| last.count + 1);
-                self.handover =
-                    Some(Handover { configuration: status.configuration, successor, begun_at: now, count });
-                cx.events.push(Event::HandOver(successor));
-                cx.wants_links = true;
+                self.attempts.order(cx, now, successor);
                 return Obstacle::Changing;
             }
             // The step is blocked. Commit the target member list anyway, in a configuration change that keeps the current members. Do not
             // commit it if the request is about to be refused because of the obstacle.
             Step::Wait(obstacle) => match (&obstacle, offer) {
-                (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
+                (Obstacle::Checkpoint | Obstacle::CatchUp(_) | Obstacle::NoSuccessor(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)
                 }
-                (Obstacle::NoMajority(_) | Obstacle::Apart(_), Some(offer)) if offer.is_patient => {
+                (Obstacle::NoMajority(_), Some(offer)) if offer.is_patient => {
                     (lists.present.nodes.clone(), obstacle)
                 }
                 _ => return obstacle,
@@ -255,6 +221,13 @@ impl Leading {
             .flatten();
         if with_wish.is_some() || obstacle == Obstacle::Changing || lists.has_wish {
             RareBranch::ChangedForWish.reached();
+            self.unrecorded_voter = None;
+            if with_wish.is_none() && !is_same(&next, wanted) {
+                let is_promoted =
+                    |node: &&Node| lists.present.get(node.id).is_some_and(|old| !old.is_voting());
+                let voter = next.voters().find(is_promoted).map(|node| node.id).or(early_voter);
+                self.unrecorded_voter = voter.map(|member| (lists.number.saturating_add(1), member));
+            }
             // The change fails if the replica has just lost leadership. The next primary then continues.
             if cx
                 .state

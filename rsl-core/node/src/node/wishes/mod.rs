@@ -13,8 +13,10 @@
 //! | `step.rs` | the next safe step |
 //! | `wish.rs` | the member with the caller |
 //! | `leading.rs` | the primary |
+//! | `attempts.rs` | the handovers of a leaving primary |
 //! | `notes.rs` | what the members tell each other |
 
+mod attempts;
 mod judge;
 mod leading;
 mod notes;
@@ -64,8 +66,6 @@ pub(super) struct Wishes {
     /// The decree at which the member list became readable by the legacy library again: no pending change, and no non-voting member.
     /// Cleared when a checkpoint is requested.
     plain_from: Option<Decree>,
-    /// The last value of `plain_from`, kept after that field is cleared. All secondaries save a checkpoint after this decree.
-    last_plain_from: Option<Decree>,
 }
 
 /// The values that stay fixed during one poll of a membership change.
@@ -160,7 +160,6 @@ impl Wishes {
             needs_checkpoint: false,
             copies_at: now,
             plain_from: None,
-            last_plain_from: None,
         }
     }
 
@@ -182,7 +181,6 @@ impl Wishes {
         let lists = Lists::of(configuration);
         let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
         self.plain_from = ends_ours.or(self.plain_from).filter(|_| is_plain(&lists));
-        self.last_plain_from = self.plain_from.or(self.last_plain_from);
         self.lists = lists;
         self.poll_at = Some(now);
         self.notes.enter(now, configuration);
@@ -232,7 +230,7 @@ impl Wishes {
         is_ready: bool,
         actions: &mut Vec<Action>,
     ) {
-        let Wishes { lists, notes, open, leading, plain_from, last_plain_from, .. } = self;
+        let Wishes { lists, notes, open, leading, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         // Start from this member's previous `MemberNote`. If this member is the primary, that message holds the progress report that local
         // callers read.
@@ -242,13 +240,7 @@ impl Wishes {
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Without `saves_in_turn`, all members save a checkpoint at the same time after a membership change, and none can become primary
-        // meanwhile. So report "not ready" during that save. Ignore later saves, because a member with a large state may save continuously
-        // under load.
-        let is_saving = !cx.settings.engine.saves_in_turn
-            && (status.saving || plain_from.is_some())
-            && cx.files.current_checkpoint() < *last_plain_from;
-        note.is_ready = status.state_configuration == lists.number && is_ready && !is_saving;
+        note.is_ready = status.state_configuration == lists.number && is_ready;
         note.echo = Some(echo.clone());
         notes.take(now, own, note.clone());
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };

@@ -19,7 +19,7 @@ const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 pub(super) struct Moment {
     round: u64,
     at: Instant,
-    pub(super) accepted: Decree,
+    accepted: Decree,
 }
 
 #[derive(Debug)]

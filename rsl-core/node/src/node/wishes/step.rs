@@ -1,4 +1,7 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
+//!
+//! Nothing here predicts whether the wanted voters could lead. A leaving primary hands over to one of them,
+//! which gets an *early vote* for that if it has none. Only a primary that stays takes the last step.
 
 use super::judge::{Lists, votes};
 use crate::addresses::{is_same_entry, stays_reachable};
@@ -10,21 +13,20 @@ use crate::wire::Obstacle;
 pub(super) struct Facts<'a> {
     pub(super) primary: MemberId,
     pub(super) has_checkpoint: bool,
-    /// How many handovers have timed out under the current configuration.
-    pub(super) failed_handovers: usize,
+    /// The successors that have not taken over. The one that has failed last comes last.
+    pub(super) failed: &'a [MemberId],
+    /// A handover has failed a short time ago, so the next one has to wait.
+    pub(super) is_pausing: bool,
+    pub(super) early_voter: Option<MemberId>,
     pub(super) is_forced: bool,
     /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
     /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an entry.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
-    /// Whether the first member receives the second member's messages. True unless the opposite is known.
-    pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// Returns whether a member is able to vote, and has applied nearly all of the log.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// Returns whether a member has reported that it is not ready.
-    pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member is known to run a release that does not support non-voting members.
-    pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
+    pub(super) lacks_non_voting: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member would continue the pending change if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
 }
@@ -40,26 +42,62 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
     members.nodes.iter().filter(|node| holds(node)).map(|node| node.id).collect()
 }
 
-/// Chooses the next step of a membership change. Address changes come first. Then new members join as non-voting members. Finally, one step
-/// makes all promotions, demotions and removals.
-pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
-    let Lists { present, before, .. } = lists;
-    // A member that moves does not count as working, because the others may not reach its new address. A sole voter needs no others.
-    let is_sole_voter = |member: MemberId| present.voters().all(|node| node.id == member);
-    let works = |set: &MemberSet, member| {
-        let stays =
-            present.get(member).zip(set.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
-        (facts.follows)(member) && (stays || is_sole_voter(member))
-    };
-    // Protocol version 3 stores a port of the application for each member, which the encoding of the wanted list lacks.
+/// Whether `member` counts for a majority of `next`. One that moves does not, because the others may not reach
+/// its new address. A sole voter needs no others.
+fn works(present: &MemberSet, next: &MemberSet, member: MemberId, facts: &Facts<'_>) -> bool {
+    let stays = present.get(member).zip(next.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
+    (facts.follows)(member) && (stays || present.voters().all(|node| node.id == member))
+}
+
+/// The step to the members `next`, if a majority of their voters follows this primary.
+fn change(present: &MemberSet, next: MemberSet, facts: &Facts<'_>) -> Step {
+    let works = |member| works(present, &next, member, facts);
+    let stays =
+        |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && stays_reachable(old, new));
+    // If the voters stay the same, committing the change already requires a majority of them.
+    let keeps_voters = next.voters().all(stays) && next.voters().count() == present.voters().count();
+    if !keeps_voters && !next.has_majority(works) {
+        return Step::Wait(Obstacle::NoMajority(ids(&next, |node| node.is_voting() && !works(node.id))));
+    }
+    // Protocol version 3 stores a port of the application for each member, which the wanted list lacks.
     let with_app_port = |node: Node| {
         let app_port = present.get(node.id).map_or(node.app_port, |old| old.app_port);
         Node { app_port, ..node }
     };
-    let change = |next: MemberSet| match obstacle(present, &next, &|member| works(&next, member), facts) {
-        Some(obstacle) => Step::Wait(obstacle),
-        None => Step::Change(next.nodes.into_iter().map(with_app_port).collect()),
+    Step::Change(next.nodes.into_iter().map(with_app_port).collect())
+}
+
+/// The step that gives `member` an early vote, or takes it back.
+fn change_vote(present: &MemberSet, member: MemberId, is_voting: bool, facts: &Facts<'_>) -> Step {
+    let entry = |node: &Node| if node.id == member { node.voting(is_voting) } else { node.clone() };
+    change(present, MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() }, facts)
+}
+
+fn must_hand_over(wanted: &MemberSet, facts: &Facts<'_>) -> bool {
+    !votes(wanted, facts.primary) && !facts.is_forced
+}
+
+/// Chooses the next step of a membership change. An early vote serves one handover, and does not outlast a wait.
+pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
+    let Some(successor) = facts.early_voter.filter(|member| *member != facts.primary) else {
+        return step_forward(lists, wanted, facts);
     };
+    if must_hand_over(wanted, facts) {
+        if votes(wanted, successor) && !facts.is_pausing {
+            return Step::HandOver(successor);
+        }
+    } else if let step @ Step::Change(_) = step_forward(lists, wanted, facts) {
+        return step;
+    }
+    change_vote(&lists.present, successor, false, facts)
+}
+
+/// Address changes come first. Then new members join as non-voting members, and a leaving primary hands over.
+/// Finally, one step makes all promotions, demotions and removals.
+fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
+    let Lists { present, before, .. } = lists;
+    let works = |next: &MemberSet, member| works(present, next, member, facts);
+    let change = |next| change(present, next, facts);
     let moved =
         |old: &Node| Some(wanted.get(old.id).filter(|new| !is_same_entry(old, new))?.voting(old.is_voting()));
     let moving = ids(present, |old| moved(old).is_some());
@@ -79,21 +117,22 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
         next = wanted.clone();
     } else {
         // All members from before the change stay until its last step, so that they are still there if the change is cancelled.
-        next.nodes.retain(|node| before.contains(node.id) || wanted.contains(node.id));
+        next.nodes.retain(|node| node.is_voting() || before.contains(node.id) || wanted.contains(node.id));
         next.nodes.extend(joiners.iter().map(|node| node.voting(false)));
     }
-    let early = ids(&next, |node| (facts.is_early)(node.id));
-    if !early.is_empty() {
+    let earlier = ids(&next, |node| (facts.lacks_non_voting)(node.id));
+    if !earlier.is_empty() {
         // Some member's release does not support non-voting members, so new members vote at once. That is harmless if the existing members
         // form a majority without the new ones.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }
         let needs_joiners = !joiners.is_empty() && !next.has_majority(|member| works(&next, member));
-        let lacks =
-            |member, obstacle| obstacle == releases::Obstacle::NonVotingMembers && (facts.is_early)(member);
+        let lacks = |member, obstacle| {
+            obstacle == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member)
+        };
         if needs_joiners || releases::Usage::default().refusal([present, &next, wanted], lacks).is_some() {
-            return Step::Wait(Obstacle::EarlierRelease(early));
+            return Step::Wait(Obstacle::EarlierRelease(earlier));
         }
     }
     if !joiners.is_empty() {
@@ -101,31 +140,38 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
     // If some member's release does not support non-voting members, new members vote at once and cannot be told apart from existing voters.
     // A request that replaces the whole member list then waits for all voters to catch up.
-    let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
+    let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
-    let candidates = ids(wanted, |node| node.is_voting() && works(wanted, node.id));
-    let can_be_asked = |member: &MemberId| votes(present, *member) && (facts.takes_wishes)(*member);
-    let successors =
-        candidates.iter().copied().filter(|member| can_be_asked(member) && (facts.is_ready)(*member));
-    // After a failed handover, the primary leaves only if the new set has a candidate to which it cannot hand over.
-    let must_hand_over =
-        facts.failed_handovers == 0 || (!facts.is_forced && candidates.iter().all(can_be_asked));
-    let successor = successors.cycle().nth(facts.failed_handovers);
-    let would_lack_primary =
-        !votes(wanted, facts.primary) && candidates.iter().all(|member| (facts.is_busy)(*member));
-    // A missing report shows neither that a member could lead, nor that it hears the others.
-    let owes_report = |member: &MemberId| {
-        (facts.takes_wishes)(*member) && !(facts.is_ready)(*member) && !(facts.is_busy)(*member)
+    if !behind.is_empty() {
+        return Step::Wait(Obstacle::CatchUp(behind));
+    }
+    match change(next) {
+        last @ Step::Change(_) if must_hand_over(wanted, facts) => {
+            step_to_successor(present, wanted, facts).unwrap_or(last)
+        }
+        step => step,
+    }
+}
+
+/// The step of a leaving primary, which tries the wanted voters in turn. `None` if the release of the next one
+/// could not finish the change.
+fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
+    // A primary that has the early vote itself gives no second one, and returns the leadership instead.
+    let voters = if facts.early_voter.is_some() { present } else { wanted };
+    let order = |member: &MemberId| {
+        let last_failure = facts.failed.iter().position(|failed| failed == member);
+        let keeps_vote = votes(present, *member) && votes(wanted, *member);
+        (last_failure, !(facts.takes_wishes)(*member), !keeps_vote, !(facts.is_ready)(*member))
     };
-    let awaits_report =
-        !facts.is_forced && !votes(wanted, facts.primary) && candidates.iter().any(owes_report);
-    match (change(next), successor.filter(|_| must_hand_over && !votes(wanted, facts.primary))) {
-        _ if !behind.is_empty() => Step::Wait(Obstacle::CatchUp(behind)),
-        (Step::Change(_), _) if would_lack_primary => Step::Wait(Obstacle::CatchUp(candidates)),
-        (Step::Change(_), Some(successor)) => Step::HandOver(successor),
-        (Step::Change(_), None) if awaits_report => Step::Wait(Obstacle::Changing),
-        (step, _) => step,
+    let others = ids(voters, |node| node.is_voting() && node.id != facts.primary);
+    let successor = others.iter().copied().filter(|member| (facts.follows)(*member)).min_by_key(order);
+    match successor {
+        None => Some(Step::Wait(Obstacle::NoMajority(others))),
+        Some(member) if !(facts.takes_wishes)(member) => None,
+        Some(_) if facts.is_pausing => Some(Step::Wait(Obstacle::NoSuccessor(facts.failed.to_vec()))),
+        Some(member) if votes(present, member) => Some(Step::HandOver(member)),
+        Some(member) => Some(change_vote(present, member, true, facts)),
     }
 }
 
@@ -143,34 +189,4 @@ pub(super) fn needs_known_releases(
     let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
     // A target member list is committed only if every member's release is known. So if there is such a list, no wait is needed.
     !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
-}
-
-/// Returns why the voters of `next` could not elect a primary, or `None` if they could. An election needs a working voter that is connected
-/// to a working majority.
-fn obstacle(
-    present: &MemberSet,
-    next: &MemberSet,
-    works: &dyn Fn(MemberId) -> bool,
-    facts: &Facts<'_>,
-) -> Option<Obstacle> {
-    let stays =
-        |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && stays_reachable(old, new));
-    let are_in_touch = |one, other| {
-        one == other
-            || [one, other].contains(&facts.primary)
-            || ((facts.hears)(one, other) && (facts.hears)(other, one))
-    };
-    let could_win = |node: &Node| {
-        works(node.id) && next.has_majority(|member| works(member) && are_in_touch(node.id, member))
-    };
-    // If the voters stay the same, no check is needed: committing the change already requires a majority of them.
-    if (next.voters().all(stays) && next.voters().count() == present.voters().count())
-        || next.voters().any(could_win)
-    {
-        None
-    } else if next.has_majority(works) {
-        Some(Obstacle::Apart(ids(next, |node| node.is_voting() && works(node.id))))
-    } else {
-        Some(Obstacle::NoMajority(ids(next, |node| node.is_voting() && !works(node.id))))
-    }
 }

@@ -45,22 +45,33 @@ fn lists(text: &str) -> Lists {
     Lists::of(&Configuration { number: 5, initial_decree: Decree(9), members: Arc::new(members) })
 }
 
-/// The primary is member 1. The members in `apart` do not hear each other.
-fn step(present: &str, wanted: &str, [down, behind, early, apart]: [&str; 4]) -> Step {
-    let facts = Facts {
+/// The primary is member 1. The members in `failed` have not taken over.
+fn step(present: &str, wanted: &str, members: [&str; 4]) -> Step {
+    step_with(present, wanted, members, |_| {})
+}
+
+fn step_with(
+    present: &str,
+    wanted: &str,
+    [down, behind, legacy, failed]: [&str; 4],
+    adjust: fn(&mut Facts<'_>),
+) -> Step {
+    let lists = lists(present);
+    let mut facts = Facts {
         primary: node("1").id,
         has_checkpoint: true,
-        failed_handovers: 0,
+        failed: &ids(failed),
+        is_pausing: false,
+        early_voter: lists.early_voter(),
         is_forced: false,
         is_list: true,
         follows: &|member| !ids(down).contains(&member),
-        hears: &|member, other| ![member, other].iter().all(|id| ids(apart).contains(id)),
         is_ready: &|member| !ids(behind).contains(&member),
-        is_busy: &|member| ids(behind).contains(&member),
-        is_early: &|member| ids(early).contains(&member),
-        takes_wishes: &|member| !ids(early).contains(&member),
+        lacks_non_voting: &|member| ids(legacy).contains(&member),
+        takes_wishes: &|member| !ids(legacy).contains(&member),
     };
-    next_step(&lists(present), &set(wanted), &facts)
+    adjust(&mut facts);
+    next_step(&lists, &set(wanted), &facts)
 }
 
 /// The status of a secondary that has executed the configuration of `lists`.
@@ -109,37 +120,53 @@ fn a_dead_machine_is_replaced_without_a_fourth_voter() {
 fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
     assert_eq!(step("1 2 3", "2 3", ["", "2", "", ""]), Step::HandOver(node("3").id));
     assert_eq!(step("1 2 3", "2 3", ["", "", "2", ""]), Step::HandOver(node("3").id));
-    assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
-    assert_eq!(step("1 2 3 4n 5n 6n", "4 5 6", ["3", "", "", ""]), change("4 5 6"));
-}
-
-#[test]
-fn a_primary_stays_until_another_voter_could_lead() {
-    assert_eq!(step("1 2 3", "2 3", ["", "2 3", "", ""]), Step::Wait(Obstacle::CatchUp(ids("2 3"))));
+    assert_eq!(step("1 2 3", "2 3", ["", "2 3", "", ""]), Step::HandOver(node("2").id));
     assert_eq!(step("1 2 3", "1 2", ["", "1 2 3", "", ""]), change("1 2"));
 }
 
-/// Under load, the acknowledgements of a distant member arrive before its first `MemberNote`.
 #[test]
-fn a_primary_does_not_leave_before_the_next_voters_have_reported() {
-    let step = |wanted, is_forced| {
-        let facts = Facts {
-            primary: node("1").id,
-            has_checkpoint: true,
-            failed_handovers: 0,
-            is_forced,
-            is_list: false,
-            follows: &|_| true,
-            hears: &|_, _| true,
-            is_ready: &|_| false,
-            is_busy: &|_| false,
-            is_early: &|_| false,
-            takes_wishes: &|_| true,
-        };
-        next_step(&lists("1 2 3"), &set(wanted), &facts)
-    };
-    assert_eq!(step("2 3", false), Step::Wait(Obstacle::Changing));
-    assert_eq!([step("2 3", true), step("1 2", false)], [change("2 3"), change("1 2")]);
+fn only_force_or_an_earlier_release_skips_the_handover() {
+    assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
+    assert_eq!(step("1 2 3", "2 3", ["", "", "2", "3"]), change("2 3"));
+    assert_eq!(step_with("1 2 3", "2 3", [""; 4], |facts| facts.is_forced = true), change("2 3"));
+    assert_eq!(step("1 2 3", "2 3", ["", "", "", "3 2"]), Step::HandOver(node("3").id));
+}
+
+#[test]
+fn a_new_voter_takes_over_before_the_old_ones_leave() {
+    assert_eq!(step("1 2 3 + 4n 5n 6n > 4 5 6", "4 5 6", [""; 4]), change("1 2 3 4 5n 6n"));
+    let promoted = "1 2 3 + 4 5n 6n > 4 5 6";
+    assert_eq!(step(promoted, "4 5 6", ["", "4 5 6", "", ""]), Step::HandOver(node("4").id));
+    let at_4 = |down| step_with(promoted, "4 5 6", [down, "", "", ""], |facts| facts.primary = node("4").id);
+    assert_eq!(at_4(""), change("4 5 6"));
+    assert_eq!(at_4("5 6"), Step::Wait(Obstacle::CatchUp(ids("5 6"))));
+}
+
+#[test]
+fn a_failed_handover_takes_the_early_vote_back() {
+    let pausing = |present| step_with(present, "3 4 5", ["", "", "", "3 4"], |facts| facts.is_pausing = true);
+    assert_eq!(pausing("1 2 3 + 4 5n > 3 4 5"), change("1 2 3 4n 5n"));
+    assert_eq!(pausing("1 2 3 + 4n 5n > 3 4 5"), Step::Wait(Obstacle::NoSuccessor(ids("3 4"))));
+    assert_eq!(step("1 2 3 + 4n 5n > 3 4 5", "3 4 5", ["", "", "", "3 4"]), change("1 2 3 4n 5"));
+}
+
+#[test]
+fn another_list_gives_no_second_early_vote() {
+    assert_eq!(step("1 + 4 5n > 4 5", "5", [""; 4]), change("1 4n 5n"));
+    assert_eq!(step("1 + 4 5n > 4 5", "1 4 5", ["", "5", "", ""]), change("1 4n 5n"));
+    assert_eq!(step("2 + 1 > 1", "5", [""; 4]), change("2 1 5n"));
+    assert_eq!(step("2 + 1 5n > 5", "5", [""; 4]), Step::HandOver(node("2").id));
+    assert!(refusal("1 + 4 5n > 4 5", &Edit::Remove(node("4").id)).contains("take the vote of 1"));
+}
+
+#[test]
+fn a_cancellation_takes_the_early_vote_of_a_standby_back() {
+    let members = Arc::new(set("1 2 9").with_wish_from(5, &set("9").nodes, &set("1 2 9n")).unwrap());
+    let lists = Lists::of(&Configuration { number: 5, initial_decree: Decree(9), members });
+    assert_eq!(lists.early_voter(), Some(node("9").id));
+    for edit in [Edit::Cancel, Edit::Set(set("1 2").nodes)] {
+        assert_eq!(lists.judge(&edit), Ok(set("1 2 9n")));
+    }
 }
 
 #[test]
@@ -159,13 +186,6 @@ fn no_step_costs_the_working_majority() {
             Step::Wait(Obstacle::EarlierRelease(ids("2")))
         );
     }
-}
-
-#[test]
-fn the_next_voters_have_to_hear_each_other() {
-    let step = |wanted, apart| step("1 2 3 4n 5n 6n", wanted, ["", "", "", apart]);
-    assert_eq!(step("4 5 6", "4 5 6"), Step::Wait(Obstacle::Apart(ids("4 5 6"))));
-    assert_eq!([step("4 5 6", "4 5"), step("1 5 6", "4 5 6")], [change("4 5 6"), change("1 5 6")]);
 }
 
 #[test]

@@ -176,7 +176,9 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
-    if !is_met(&lists.present, goal) {
+    // An early vote may still be taken back.
+    let is_provisional = lists.early_voter().is_some_and(|member| named_by(goal).contains(&member));
+    if !is_met(&lists.present, goal) || is_provisional {
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
         // Do not report success until this member has executed the change, because the caller may next ask this member for the member list.

@@ -1,0 +1,71 @@
+//! The attempts of a leaving primary to hand over. They outlast its terms, because giving an early vote and
+//! taking it back each begin a new configuration [V7-56].
+
+use std::time::Duration;
+
+use super::Poll;
+use super::judge::is_same;
+use crate::engine::Event;
+use crate::node::context::Context;
+use crate::types::{Instant, MemberId, MemberSet, RareBranch};
+
+/// The time between two orders to the engine for one attempt. No attempt counts as failed any sooner.
+const ORDER_INTERVAL: Duration = Duration::from_secs(1);
+/// An attempt disturbs the clients, so the pause before the next one grows by this much with each failure.
+const PAUSE_STEP: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    /// The members for which the attempts are made.
+    wanted: MemberSet,
+    /// The successor of the running attempt, and the time of the last order to the engine.
+    running: Option<(MemberId, Instant)>,
+    /// The successors that have not taken over. The one that has failed last comes last.
+    pub(super) failed: Vec<MemberId>,
+    pause: Duration,
+    pauses_until: Instant,
+}
+
+impl Attempts {
+    /// Forgets the attempts when one has succeeded, or the change has ended in another way.
+    pub(super) fn note_success(&mut self, poll: &Poll<'_>) {
+        let leads = |(successor, _)| poll.status.current_primary == Some(successor);
+        if self.running.is_some_and(leads) || is_same(&poll.lists.present, &self.wanted) {
+            *self = Attempts::default();
+        }
+    }
+
+    /// Follows the running attempt, at a member that is still the primary. Returns whether it continues.
+    pub(super) fn follow(&mut self, cx: &mut Context, now: Instant, wanted: &MemberSet) -> bool {
+        if !is_same(wanted, &self.wanted) {
+            *self = Attempts { wanted: wanted.clone(), ..Attempts::default() };
+        }
+        if let Some((successor, ordered_at)) = self.running
+            && now.since(ordered_at) >= ORDER_INTERVAL
+        {
+            if cx.core.slows_for_successor() {
+                // The backlog shrinks, so the successor gets all the time that it needs.
+                self.order(cx, now, successor);
+            } else if !cx.core.is_handing_over() {
+                self.running = None;
+                self.failed.retain(|member| *member != successor);
+                self.failed.push(successor);
+                self.pause = (self.pause + PAUSE_STEP).min(MAX_PAUSE);
+                self.pauses_until = now + self.pause;
+            }
+        }
+        self.running.is_some()
+    }
+
+    pub(super) fn order(&mut self, cx: &mut Context, now: Instant, successor: MemberId) {
+        RareBranch::LeftForWish.reached();
+        self.running = Some((successor, now));
+        cx.events.push(Event::HandOver(successor));
+        cx.wants_links = true;
+    }
+
+    pub(super) fn is_pausing(&self, now: Instant) -> bool {
+        now < self.pauses_until
+    }
+}
