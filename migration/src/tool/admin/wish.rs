@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::node::is_met;
-use rsl_core::types::{MemberId, MemberSet};
+use rsl_core::types::{MemberId, MemberSet, Node};
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
 
@@ -157,18 +157,22 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
 }
 
 fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Result<(), String> {
+    if let Some(advice) = keep_running(&last) {
+        // Only one of the two is visible.
+        bar.println(super::line(&advice));
+        set.progress(advice);
+    }
     let mut source = set.named();
-    // A cancellation has a single step. A list of the earlier voters is one too, and leaves the non-voting members in the set.
-    let voters = MemberSet { nodes: last.members.voters().cloned().collect(), ..MemberSet::default() };
-    let is_cancelled = *edit == Edit::Cancel
-        || (matches!(edit, Edit::Set(_)) && last.wanted.is_none() && is_met(&voters, edit));
+    // A list of the earlier voters is a cancellation too, and leaves the non-voting members in the set.
+    let target = last.wanted.as_ref().unwrap_or(&last.members);
+    let voters = MemberSet { nodes: target.voters().cloned().collect(), ..MemberSet::default() };
+    let cancels = *edit == Edit::Cancel || (matches!(edit, Edit::Set(_)) && is_met(&voters, edit));
+    let edit = &if cancels { Edit::Set(target.nodes.clone()) } else { edit.clone() };
     let mut members = Vec::new();
     let mut asked_at = Instant::now();
     let watched = set.wait(set.timeout, |set| {
         set.learn(last.configuration, &last.members);
-        if is_cancelled {
-            return Ok(Step::Done(Ok(())));
-        } else if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
+        if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
             return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
         } else if is_met(&last.members, edit) {
             return Ok(Step::Done(Ok(())));
@@ -190,6 +194,20 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         Ok(waits(bar, obstacle, &members))
     });
     watched.map_err(|why| {
-        format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change")
+        let advice = keep_running(&last).map(|advice| format!("; {advice}")).unwrap_or_default();
+        format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change{advice}")
     })?
+}
+
+/// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old ones
+/// still have theirs, and the majority then counts both.
+fn keep_running(state: &Wanted) -> Option<String> {
+    let wanted = state.wanted.as_ref()?;
+    let stays = |node: &Node| wanted.get(node.id).is_some_and(Node::is_voting);
+    if state.members.voters().all(stays) {
+        return None;
+    }
+    let leaving = state.members.voters().filter(|node| !stays(node));
+    let names: Vec<String> = leaving.chain(wanted.voters()).map(|node| node.id.to_string()).collect();
+    Some(format!("stop none of the members {} until the change has ended", names.join(", ")))
 }

@@ -426,7 +426,7 @@ fn a_primary_does_not_leave_the_set_to_a_member_that_hangs() {
     });
     set.until("the removal waits", |_| {
         let why = rsl(&["member", "remove", text(&named), &id, "--timeout", "2s"]).unwrap_err();
-        why.contains("rsl member cancel")
+        why.contains("rsl member cancel") && why.contains("stop none of the members")
     });
     set.until("the primary still leads", |_| {
         serde_json::from_str::<Value>(&list()).unwrap()["primary"] == id
