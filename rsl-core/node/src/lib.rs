@@ -19,7 +19,6 @@
 
 mod addresses;
 mod batch;
-mod changes;
 mod execution;
 pub mod files;
 mod node;
@@ -29,12 +28,12 @@ pub mod start;
 
 pub use addresses::{HostNames, is_move, is_same_place};
 pub use batch::{Appended, Batch, SpaceCheck, Written};
-pub use changes::{Change, ChangeRefused, Check, LastChange};
 pub use execution::{
     Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionDriver, ExecutionOrder, Executor, Host,
     NextVote, Notification, Performed, Proof, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave,
     Step, WholeState,
 };
+pub use node::membership::review::{Change, ChangeRefused, Check, LastChange};
 pub use node::{
     Action, AnyNode, CookieMaker, Environment, LegacyNode, MetadataWrite, NodeEvent, NodeSettings,
     Observation, Offer, Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list,

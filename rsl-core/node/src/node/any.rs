@@ -9,13 +9,13 @@ use super::{
     Action, Environment, LegacyNode, NodeEvent, NodeSettings, Order, OtherCore, ReplicaNode, ServiceStatus,
     Sources, Wish,
 };
-use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Engine, PeerLink, Probe, Role, Status, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
+use crate::{Change, ChangeRefused};
 
 /// The node that a driver runs.
 pub enum AnyNode {

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use super::context::{Context, Turn};
 use super::file_watch::FileWatch;
+use super::membership::Wishes;
 use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
 use super::readiness::Trouble;
 use super::right_to_vote::{IdentityState, Refusals, Summaries, check_given_list};
 use super::service::Service;
-use super::wishes::Wishes;
 use super::{Action, NodeEvent, Order, ServiceStatus, readiness};
 use crate::engine::{
     Answer, Apply, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome, StopReason,

@@ -12,7 +12,7 @@
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
-//! | `wishes/` | the steps to the members that an operator wants |
+//! | `membership/` | the checks and the steps of a change of the members |
 //!
 //! Each part owns its state. Its methods take the shared `Context`, and name the other parts that they read.
 //!
@@ -27,6 +27,7 @@ mod interface;
 mod legacy;
 mod log;
 mod member;
+pub(crate) mod membership;
 mod peers;
 mod queries;
 mod readiness;
@@ -34,7 +35,6 @@ mod reports;
 pub(crate) mod right_to_vote;
 mod service;
 mod turn;
-mod wishes;
 
 use std::mem;
 use std::sync::Arc;
@@ -48,11 +48,11 @@ use self::dispatcher::Dispatcher;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
+pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, named_by};
 pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
 pub use self::service::{Order, ServiceStatus};
-pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, named_by};
 use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;

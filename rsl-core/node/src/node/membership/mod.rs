@@ -10,6 +10,7 @@
 //! | file | job |
 //! |---|---|
 //! | `judge.rs` | what an edit makes of the members |
+//! | `review.rs` | the questions to new members, and the checks of a change in a single step |
 //! | `step.rs` | the next safe step |
 //! | `wish.rs` | the member with the caller |
 //! | `leading.rs` | the primary |
@@ -20,6 +21,7 @@ mod attempts;
 mod judge;
 mod leading;
 mod notes;
+pub(crate) mod review;
 mod step;
 #[cfg(all(test, not(rsl_loom)))]
 mod tests;
