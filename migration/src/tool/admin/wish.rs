@@ -163,6 +163,7 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         set.progress(advice);
     }
     let mut source = set.named();
+    let mut obstacle = Obstacle::Changing;
     // A list of the earlier voters is a cancellation too, and leaves the non-voting members in the set.
     let target = last.wanted.as_ref().unwrap_or(&last.members);
     let voters = MemberSet { nodes: target.voters().cloned().collect(), ..MemberSet::default() };
@@ -185,13 +186,17 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
             source = ids().skip_while(|id| *id != source).skip(1).chain(ids()).next().unwrap_or(source);
         }
         last = news.unwrap_or_else(|| last.clone());
-        let obstacle = last.obstacle.as_ref().unwrap_or(&Obstacle::Changing);
+        // The steps between two attempts to hand over must not hide why the attempts fail.
+        let newest = last.obstacle.clone().unwrap_or(Obstacle::Changing);
+        if !matches!((&obstacle, &newest), (Obstacle::NoSuccessor(_), Obstacle::Changing)) {
+            obstacle = newest;
+        }
         // A member that is down can take seconds, so they are not asked at every poll.
         if asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
-            members = awaited(set, obstacle, source);
+            members = awaited(set, &obstacle, source);
             asked_at = Instant::now();
         }
-        Ok(waits(bar, obstacle, &members))
+        Ok(waits(bar, &obstacle, &members))
     });
     watched.map_err(|why| {
         let advice = keep_running(&last).map(|advice| format!("; {advice}")).unwrap_or_default();

@@ -4,6 +4,7 @@
 //! The phase has rounds. A round ends when the successor has applied what was committed at its start, and a
 //! short round ends the phase. After a long one the primary slows the writes, so that the rounds get shorter.
 
+use std::mem;
 use std::time::Duration;
 
 use super::TRANSFER_TIMEOUT;
@@ -28,6 +29,8 @@ pub(super) struct CatchUp {
     round_began_at: Instant,
     /// The last committed decree at the start of the round.
     goal: Decree,
+    /// Whether the previous round was short.
+    was_short: bool,
     /// The last decree that the successor has reported as applied.
     executed: Option<Decree>,
     /// When the successor was last seen to work on its backlog.
@@ -42,6 +45,7 @@ impl CatchUp {
             ordered_at: cx.now,
             round_began_at: cx.now,
             goal: cx.passed,
+            was_short: false,
             executed: None,
             worked_at: cx.now,
             brake: None,
@@ -74,6 +78,12 @@ impl CatchUp {
         }
         self.round_began_at = cx.now;
         self.goal = cx.passed;
+        let was_short = mem::replace(&mut self.was_short, is_short);
+        if is_short && !was_short && self.brake.is_some() {
+            // A busy application may need long for the votes of this round. One more, without credit, shows that.
+            self.brake = Some(Brake::new(self.member));
+            return false;
+        }
         is_short
     }
 
