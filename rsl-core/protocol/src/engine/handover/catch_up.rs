@@ -7,7 +7,6 @@
 use std::mem;
 use std::time::Duration;
 
-use super::TRANSFER_TIMEOUT;
 use crate::engine::context::Context;
 use crate::engine::pace::Brake;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
@@ -19,6 +18,8 @@ pub(in crate::engine) const REPORT_INTERVAL: Duration = Duration::from_millis(50
 const SHORT_ROUND: Duration = Duration::from_millis(250);
 /// An order lasts this long unless it is repeated, so that it does not outlive its caller by much.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Slowed writes wait this long for the successor's next decree. Releasing them all undoes its progress.
+const BRAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The primary gives up a successor that applies nothing for this long: it is down, hangs, or saves.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -93,7 +94,7 @@ impl CatchUp {
 
     /// When the writes stop waiting for a successor that makes no progress.
     pub(super) fn releases_brake_at(&self) -> Option<Instant> {
-        self.brake.is_some().then(|| self.worked_at + TRANSFER_TIMEOUT)
+        self.brake.is_some().then(|| self.worked_at + BRAKE_TIMEOUT)
     }
 
     pub(super) fn deadline(&self) -> Instant {

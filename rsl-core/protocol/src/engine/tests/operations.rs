@@ -286,7 +286,7 @@ fn writes_continue_while_a_successor_catches_up_or_hangs() {
         assert_eq!(cluster.primary(), Some(if hangs { primary } else { successor }));
         assert!(!cluster.replicas[&primary].engine.is_handing_over());
         let longest_pause = answered.chunk_by(usize::eq).map(<[usize]>::len).max().unwrap();
-        assert!(longest_pause <= if hangs { 25 } else { 12 }, "{answered:?}");
+        assert!(longest_pause <= if hangs { 45 } else { 12 }, "{answered:?}");
     }
 }
 
