@@ -312,12 +312,15 @@ impl World<'_> {
             self.check_promotions(&present, next)?;
         }
         let broken = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
-        let voters = voters_of(next);
+        let keeps_vote = next.get(vote.ballot().member).is_some_and(Node::is_voting);
         // A legacy member cannot be handed the leadership.
-        if !voters.contains(&primary) && !self.plan.models.contains(&true) {
+        if !keeps_vote && !self.plan.models.contains(&true) {
             return broken("left without a handover");
         }
-        if next.before_wish(number + 1).is_some_and(|before| voters.len() > before.voters().count() + 1) {
+        if next
+            .before_wish(number + 1)
+            .is_some_and(|before| next.voters().count() > before.voters().count() + 1)
+        {
             return broken("two early votes");
         }
         Ok(())
