@@ -20,7 +20,7 @@ use super::emitter::Emitter;
 use super::pace::Brake;
 use super::prng::Prng;
 use super::proposer::Proposer;
-use crate::types::{Instant, MemberId, MemberSet, Node, Position};
+use crate::types::{Decree, Instant, MemberId, MemberSet, Node, Position};
 use crate::wire::{HeartbeatResponse, Named, checksum};
 
 /// How long a handover holds back requests while it waits for the successor. An ordered one adds `ROUND_TRIPS`.
@@ -139,10 +139,10 @@ impl Handover {
         self.catch_up.as_ref()?.brake
     }
 
-    /// Charges the throttling for one vote with requests.
-    pub(super) const fn spend(&mut self) {
-        if let Some(CatchUp { brake: Some(brake), .. }) = &mut self.catch_up {
-            brake.spend();
+    /// Charges the throttling for a vote, which is either from the queue or empty.
+    pub(super) fn charge(&mut self, decree: Decree, is_queued: bool) {
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.charge(decree, is_queued);
         }
     }
 
@@ -181,7 +181,7 @@ impl Handover {
         }
     }
 
-    pub(super) const fn role_changed(&mut self) {
+    pub(super) fn role_changed(&mut self) {
         self.catch_up = None;
         self.successor = None;
         self.asks_at = None;

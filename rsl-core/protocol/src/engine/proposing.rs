@@ -87,8 +87,8 @@ impl Engine {
         {
             if takes_queued {
                 self.pace.spend();
-                self.handover.spend();
             }
+            self.handover.charge(vote.decree(), takes_queued);
             self.tell_places(vote.decree(), shares);
             if vote.relinquish() {
                 self.end_forwarding();

@@ -110,6 +110,11 @@ fn a_successor_that_reaches_no_other_new_voter_hands_back_at_a_cancellation() {
 fn a_busy_successor_takes_over() {
     for mut plan in plans(&[]) {
         plan.load = SECOND / 4;
+        // A checkpoint that waits behind the successor's backlog ends the attempt. With the tiny logs of the
+        // simulator, there would always be one.
+        plan.settings.max_log_len = 1 << 30;
+        plan.settings.max_checkpoint_interval = Duration::ZERO;
+        plan.other_defaults = None;
         let mut world = begin(&plan);
         let primary = world.open()[0].node;
         for node in (0..3).filter(|node| *node != primary) {

@@ -37,6 +37,8 @@ pub(super) struct CatchUp {
     /// When the successor was last seen to work on its backlog.
     worked_at: Instant,
     pub(super) brake: Option<Brake>,
+    /// The empty votes that the successor has yet to apply. They cost no credit, so they must earn none.
+    empty_votes: Vec<Decree>,
 }
 
 impl CatchUp {
@@ -50,6 +52,7 @@ impl CatchUp {
             executed: None,
             worked_at: cx.now,
             brake: None,
+            empty_votes: Vec::new(),
         }
     }
 
@@ -71,8 +74,9 @@ impl CatchUp {
                 self.brake = Some(Brake::new(self.member));
             }
         }
+        let empty = self.empty_votes.extract_if(.., |decree| *decree <= executed).count();
         if let Some(brake) = &mut self.brake {
-            brake.earn(applied);
+            brake.earn(applied.saturating_sub(empty as u64));
         }
         if executed < self.goal {
             return false;
@@ -86,6 +90,14 @@ impl CatchUp {
             return false;
         }
         is_short
+    }
+
+    pub(super) fn charge(&mut self, decree: Decree, is_queued: bool) {
+        match &mut self.brake {
+            Some(brake) if is_queued => brake.spend(),
+            Some(_) => self.empty_votes.push(decree),
+            None => {}
+        }
     }
 
     pub(super) fn gives_up_at(&self) -> Instant {
