@@ -167,9 +167,51 @@ const OUTSIDE: &[&str] = &[
     "getrandom",
 ];
 
-/// The folders of `rsl-core/src/replica`. Each may use only those before it, so that imports form no circle.
-const REPLICA_FOLDERS: [&str; 10] =
-    ["shared", "api", "files", "admin", "peers", "commit", "catch_up", "apply", "driver", "start"];
+/// The folders of one module. Each may use only those before it, so that imports form no circle.
+struct Stack {
+    directory: &'static str,
+    module: &'static str,
+    folders: &'static [&'static str],
+}
+
+const STACKS: &[Stack] = &[
+    Stack {
+        directory: "rsl-core/src/replica/",
+        module: "crate::replica::",
+        folders: &[
+            "shared", "api", "files", "admin", "peers", "commit", "catch_up", "apply", "driver", "start",
+        ],
+    },
+    Stack {
+        directory: "rsl-core/node/src/",
+        module: "crate::",
+        folders: &[
+            "service_data",
+            "state_check",
+            "shared",
+            "files",
+            "start",
+            "execution",
+            "replicated",
+            "node",
+        ],
+    },
+];
+
+impl Stack {
+    /// Says what is wrong, if `file` may not use `path`.
+    fn objection(&self, file: &str, path: &str) -> Option<String> {
+        let place = |name| self.folders.iter().position(|folder| *folder == name);
+        let own = file.strip_prefix(self.directory)?.split('/').next()?;
+        let used = path.strip_prefix(self.module)?.split("::").next()?;
+        let own_place = place(own)?;
+        // A type that the crate exports at its top could come from any folder.
+        if self.module == "crate::" && used.starts_with(char::is_uppercase) {
+            return Some(format!("name the folder of {path}"));
+        }
+        (place(used)? > own_place).then(|| format!("{own} must not use {used} (found {path})"))
+    }
+}
 
 /// What makes two runs of the engine differ.
 const UNSTABLE: &[&str] =
@@ -223,24 +265,16 @@ fn layering(source: &Source, add: &mut dyn FnMut(usize, String)) -> Result<()> {
     let is_outside = ["/tests/", "/src/bin/"].iter().any(|part| source.path.contains(part));
     let is_outside = is_outside || source.path.ends_with("/tests.rs");
     let layers: Vec<&Layer> = LAYERS.iter().filter(|layer| within(&source.path, layer.layer)).collect();
-    if is_outside || layers.is_empty() {
+    let stack = STACKS.iter().find(|stack| source.path.starts_with(stack.directory));
+    if is_outside || (layers.is_empty() && stack.is_none()) {
         return Ok(());
     }
     let tokens: TokenStream =
         source.text.parse().map_err(|e| anyhow::anyhow!("{e}")).context(source.path.clone())?;
     for (line, path) in paths_in(tokens) {
         let path = resolve(&path, &source.path);
-        let folder = |text: &str, before: &str| {
-            let name = text.strip_prefix(before)?.split(['/', ':']).next()?;
-            REPLICA_FOLDERS.iter().position(|folder| *folder == name)
-        };
-        if let Some(own) = folder(&source.path, "rsl-core/src/replica/")
-            && let Some(used) = folder(&path, "crate::replica::").filter(|used| *used > own)
-        {
-            add(
-                line,
-                format!("{} must not use {} (found {path})", REPLICA_FOLDERS[own], REPLICA_FOLDERS[used]),
-            );
+        if let Some(what) = stack.and_then(|stack| stack.objection(&source.path, &path)) {
+            add(line, what);
         }
         for layer in &layers {
             let hit = layer.never.iter().find(|never| names(&path, never));
@@ -299,7 +333,7 @@ fn scan(tokens: TokenStream, prefix: &str, found: &mut Vec<(usize, String)>) {
         match &tokens[at] {
             TokenTree::Punct(hash) if hash.as_char() == '#' => {
                 let test_only = matches!(tokens.get(at + 1), Some(TokenTree::Group(group))
-                    if group.delimiter() == Delimiter::Bracket && group.to_string().replace(' ', "") == "[cfg(test)]");
+                    if group.delimiter() == Delimiter::Bracket && is_for_tests(&group.to_string()));
                 at += 1;
                 if test_only {
                     at = end_of_item(&tokens, at + 1);
@@ -333,6 +367,11 @@ fn scan(tokens: TokenStream, prefix: &str, found: &mut Vec<(usize, String)>) {
             TokenTree::Punct(_) | TokenTree::Literal(_) => at += 1,
         }
     }
+}
+
+fn is_for_tests(attribute: &str) -> bool {
+    let attribute = attribute.replace(' ', "");
+    attribute == "[cfg(test)]" || attribute.starts_with("[cfg(all(test,")
 }
 
 fn join(prefix: &str, segment: &str) -> String {
@@ -394,6 +433,14 @@ mod tests {
         assert_eq!(found("use crate::replica::{driver::Driver, shared::Mailbox};"), 1);
         assert_eq!(found("use super::super::apply::Executor;"), 1);
         assert_eq!(found("use crate::replica::files::Files; use super::Batch;"), 0);
+    }
+
+    #[test]
+    fn the_folders_of_the_node_use_only_earlier_ones() {
+        let found = |code| findings("rsl-core/node/src/shared/a.rs", &format!("//! A.\n{code}\n")).len();
+        assert_eq!(found("use crate::replicated::Time;"), 1);
+        assert_eq!(found("use crate::Executor;"), 1);
+        assert_eq!(found("use crate::{state_check::Applied, types::Decree}; use super::Progress;"), 0);
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{ExecutionDisk, ExecutionDriver, Host, Notification, SnapshotSave, Step};
+use super::{ExecutionDisk, ExecutionDriver, Host, SnapshotSave};
 use crate::engine::{ChangeToken, Event, RequestToken, StopReason};
-use crate::shared::{Cookie, NodeState, Refused};
+use crate::shared::{Cookie, NodeState, Notification, Refused, Step};
 use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Vote;
 

@@ -3,10 +3,9 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use super::Notification;
 use crate::engine::{Event, SaveRequest, StopReason};
 use crate::files::{Files, Saved};
-use crate::shared::Cookie;
+use crate::shared::{Cookie, Notification};
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::Decree;
 use crate::wire::Vote;

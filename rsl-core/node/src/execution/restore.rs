@@ -4,12 +4,13 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Executor, Notification};
+use super::Executor;
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
-use crate::replicated::Kind;
-use crate::shared::{History, Traits};
+use crate::service_data::Kind;
+use crate::shared::{Notification, Traits};
 use crate::start::StartTarget;
+use crate::state_check::History;
 use crate::storage::tools::read_chosen;
 use crate::storage::{
     CheckpointReader, Directory, Disk, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,

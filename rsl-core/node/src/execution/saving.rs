@@ -3,10 +3,10 @@
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
-use super::{ExecutionDisk, Executor, NextVote, Notification, Performed, Proof, Snapshot};
+use super::{ExecutionDisk, Executor, Performed, Proof, Snapshot};
 use crate::engine::{Command, Event, SaveOutcome, SaveRequest};
 use crate::files::{Draft, Files, Saved, Yielding};
-use crate::shared::NodeState;
+use crate::shared::{NextVote, NodeState, Notification};
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::wire::Vote;
 

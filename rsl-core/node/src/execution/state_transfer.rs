@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use super::Executor;
 use crate::engine::Event;
 use crate::files::{Files, Watch, send_state};
-use crate::replicated::saved_by;
+use crate::service_data::saved_by;
 use crate::shared::{NodeState, ServiceState};
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
 use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};

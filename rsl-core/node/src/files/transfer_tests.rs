@@ -15,7 +15,7 @@ use rsl_core_storage::{
 
 use super::sending::{send_checkpoint, send_log};
 use crate::files::{FileSettings, Files, StoppedTimer, check_directory};
-use crate::replicated::saved_by;
+use crate::service_data::saved_by;
 use crate::shared::{CallbackLock, NodeState, RequestQueue};
 
 /// The checkpoints that the builds of versions 1 and 2 have saved.

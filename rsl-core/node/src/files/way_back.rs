@@ -8,7 +8,7 @@ use rsl_core_protocol::wire::LogRange;
 use rsl_core_storage::{CheckpointReader, Listing};
 
 use super::Files;
-use crate::replicated::saved_by;
+use crate::service_data::saved_by;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WayBack {

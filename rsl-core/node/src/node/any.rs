@@ -4,6 +4,7 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::membership::review::{Change, ChangeRefused};
 use super::service::NO_SERVICE;
 use super::{
     Action, Environment, LegacyNode, NodeEvent, NodeSettings, Order, OtherCore, ReplicaNode, ServiceStatus,
@@ -15,7 +16,6 @@ use crate::start::Started;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
-use crate::{Change, ChangeRefused};
 
 /// The node that a driver runs.
 pub enum AnyNode {

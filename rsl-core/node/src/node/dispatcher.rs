@@ -8,8 +8,7 @@ use std::sync::Arc;
 use super::log::{Appends, BatchDelay};
 use super::readiness::Lag;
 use super::right_to_vote::DirectoryMetadata;
-use super::{Action, NodeEvent, Observation};
-use crate::batch::Written;
+use super::{Action, NodeEvent, Observation, Written};
 use crate::engine::{
     Answer, CheckpointInfo, Command, Effect, Event, FetchOutcome, Limits, Output, Parameters, Question, Role,
     SaveOutcome, Status, StopReason,

@@ -11,8 +11,7 @@ use std::mem;
 
 use super::dispatcher::Dispatcher;
 use super::right_to_vote::DirectoryMetadata;
-use super::{Action, Observation};
-use crate::batch::Batch;
+use super::{Action, Batch, Observation};
 use crate::engine::{Apply, Effect, Question, Role, Status, StopReason};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId};

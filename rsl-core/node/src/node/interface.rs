@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use crate::batch::{Batch, Written};
+use super::{Batch, Written};
 use crate::engine::{
     Apply, BootstrapResult, BootstrapToken, ConnectionId, Destination, Event, Fate, FetchId, FetchKind,
     Origin, PeerLink, Question, QuestionId, ReadToken, Report, Role, StopReason, Write,

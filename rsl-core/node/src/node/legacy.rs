@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::dispatcher::{CoreState, Dispatcher, last_events, log_failed, needs_links};
 use super::effects::Rest;
 use super::membership::Lists;
+use super::membership::review::{Change, ChangeRefused};
 use super::readiness::{self, Absences, Lag};
 use super::reports::Reports;
 use super::right_to_vote::DirectoryMetadata;
@@ -23,7 +24,6 @@ use crate::start::Started;
 use crate::types::{Instant, MemberId, MemberSet, Position};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
-use crate::{Change, ChangeRefused};
 
 /// The subset of [`Consensus`] that this node calls. It is used as a trait object, so that drivers need no type parameter.
 pub(super) trait DynCore: Send {

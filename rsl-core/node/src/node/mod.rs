@@ -5,6 +5,7 @@
 //! | `turn.rs` | takes events, runs the engine, and says when the next turn is due |
 //! | `dispatcher.rs`, `effects.rs` | passes requests and finished writes to the engine, and turns its effects into actions in a safe order |
 //! | `queries.rs` | answers the questions of other threads |
+//! | `batch.rs` | the records of a turn, and the small files that are written with them |
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
 //! | `member.rs` | calls the parts below in their order |
@@ -19,6 +20,7 @@
 //! The model of the legacy library has a small node of its own in `legacy.rs`. A driver holds either node as an [`AnyNode`].
 
 mod any;
+mod batch;
 mod context;
 mod dispatcher;
 mod effects;
@@ -32,7 +34,7 @@ mod peers;
 mod queries;
 mod readiness;
 mod reports;
-pub(crate) mod right_to_vote;
+mod right_to_vote;
 mod service;
 mod turn;
 
@@ -43,6 +45,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use self::any::AnyNode;
+pub use self::batch::{Appended, Batch, SpaceCheck, Written};
 use self::context::Context;
 use self::dispatcher::Dispatcher;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};

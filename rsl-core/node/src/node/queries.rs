@@ -4,14 +4,14 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::membership::Lists;
+use super::membership::addresses::is_move;
+use super::membership::review::{Change, ChangeRefused};
 use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, readiness};
-use crate::addresses::is_move;
 use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
 use crate::shared::{NodeState, Refused};
 use crate::types::{Instant, MAX_HOST_NAME, MemberId, MemberSet, NON_VOTING, Node, ProtocolVersion};
 use crate::wire::admin::{Edit, Findings, Wanted};
 use crate::wire::{Message, VotingStatus};
-use crate::{Change, ChangeRefused};
 
 impl ReplicaNode {
     /// Returns the engine, so that the caller can read its status.

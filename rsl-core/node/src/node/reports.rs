@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::readiness::News;
-use super::right_to_vote::differences::{Difference, Finding};
 use crate::engine::Report;
 use crate::format::Subject;
+use crate::state_check::{Difference, Finding};
 use crate::types::{Instant, LogLimit, MemberId, TopicLimits};
 use crate::wire::{Obstacle, Refusal};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Kind, Time};
+use crate::service_data::{Kind, Time};
 
 /// The longest pause between two polls. The pause is limited because the wall clock may be adjusted during it.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ impl Alarm {
     }
 
     /// Returns the request to submit, if any, and the pause before the next poll. A new leader polls at once. If the request is refused or
-    /// lost, a later poll returns another request. `now` is [the time for a request](crate::ServiceState::time).
+    /// lost, a later poll returns another request. `now` is [the time for a request](crate::shared::ServiceState::time).
     pub fn poll(&self, now: Option<Time>, is_leader: bool) -> (Option<Bytes>, Duration) {
         let Some(now) = now else {
             return (None, if is_leader { RETRY_INTERVAL } else { MAX_POLL_INTERVAL });

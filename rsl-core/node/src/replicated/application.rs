@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 
-use super::{Alarm, Batch, Done, Fingerprint, Notes, Time, Traits};
-use crate::ServiceState;
+use super::{Alarm, Batch, Done, Notes, Traits};
+use crate::service_data::{Fingerprint, Time};
+use crate::shared::ServiceState;
 
 /// Writes the state as it was when the application created this snapshot.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;

@@ -5,11 +5,13 @@ use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::answers::Answers;
-use super::clients::{Clients, Known};
+use super::Answer;
 use super::notes::{Notebook, Notes};
-use super::request::{Key, Kind, Request, Time};
-use super::{Answer, Fingerprint, Position, RequestId, Rules};
+use super::state_check::answers::Answers;
+use crate::service_data::clients::Known;
+use crate::service_data::{
+    Clients, Fingerprint, Key, Kind, NoAnswer, Position, Request, RequestId, Rules, Time,
+};
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,26 +28,6 @@ pub enum Done<Answer> {
     Skipped,
 }
 
-/// Why a request with a request number or an idempotency key is neither applied nor answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
-    /// A later request of the same client was executed.
-    Outdated,
-    /// The request was executed or skipped before, and its answer is not available.
-    Lost,
-    /// The request number or idempotency key was already used for a different command.
-    OtherCommand,
-    /// The idempotency key is new, and the table of keys is full.
-    KeysFull,
-    /// The request is older than the retention period of its idempotency key, so it may be a duplicate.
-    KeyExpired,
-    /// The client was evicted from the table of clients, so the request may be a duplicate.
-    Forgotten {
-        /// The highest request number that the client may have used.
-        up_to: u64,
-    },
-}
-
 /// Commands that are applied together. Every member gets the same batches with the same times. A batch without commands only carries a
 /// time.
 pub struct Batch<'a, Answer> {
@@ -53,7 +35,7 @@ pub struct Batch<'a, Answer> {
     pub(super) time: Time,
     pub(super) rules: &'a Rules,
     pub(super) is_trusted: bool,
-    pub(super) service: &'a crate::ServiceState,
+    pub(super) service: &'a crate::shared::ServiceState,
     pub(super) clients: &'a RwLock<Clients>,
     pub(super) fingerprint: fn(&[u8]) -> Fingerprint,
     pub(super) answers: &'a mut Answers,

@@ -14,16 +14,16 @@ use rsl_core_protocol::format::Unfinished;
 use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 
-use super::canary::Canary;
-use super::proof::caught;
-use super::request::{Head, Kind};
-use super::rules::TooOld;
+use super::state_check::canary::Canary;
+use super::state_check::proof::caught;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::{
-    Alarm, Application, Callers, Clients, CoreHost, Done, Objects, Recent, State, Traits, cure_of_unreadable,
-};
-use crate::shared::{DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
+use super::{Alarm, Application, Callers, CoreHost, Done, Objects, Recent, State, Traits};
+use crate::service_data::request::Head;
+use crate::service_data::rules::TooOld;
+use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
+use crate::shared::ServiceState;
+use crate::state_check::{MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;

@@ -11,10 +11,9 @@ use std::io;
 use byteorder::{LE, ReadBytesExt as _};
 use rsl_core_storage::StoredPosition;
 
-use super::clients::{Clients, write_key, write_records};
-use super::request::{Key, Time};
-use super::{DigestRecord, RequestId, Rules, load_head};
-use crate::shared::StoredVerdict;
+use crate::service_data::clients::{write_key, write_records};
+use crate::service_data::{Clients, DigestRecord, Key, RequestId, Rules, Time, load_head};
+use crate::state_check::StoredVerdict;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 
-use super::answers::Encoded;
-use super::{Kind, Position, Request, Time};
+use super::state_check::answers::Encoded;
+use crate::service_data::{Kind, Position, Request, Time};
 
 /// The number of bytes that each buffered log entry counts against the memory limit, in addition to its own size.
 const OVERHEAD: usize = 512;

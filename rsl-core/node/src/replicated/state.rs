@@ -9,16 +9,15 @@ use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::answers::Answers;
 use super::notes::read_position;
-use super::request::Head;
-use super::rules::{TooOld, load_head_as};
+use super::state_check::answers::Answers;
 use super::streams::Watched;
-use super::{
-    Application, Batch, Clients, CoreHost, Done, Fingerprint, Notebook, Notes, Position, Rules, Time,
-    read_head,
-};
-use crate::shared::{DigestRecord, StoredVerdict, Traits};
+use super::{Application, Batch, CoreHost, Done, Notebook, Notes, read_head};
+use crate::service_data::request::Head;
+use crate::service_data::rules::{TooOld, load_head_as};
+use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, Time};
+use crate::shared::Traits;
+use crate::state_check::StoredVerdict;
 
 /// A state on disk is made durable this often, so that a restarted member has little to replay.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +113,7 @@ impl<A: Application> State<A> {
     pub(super) fn apply(
         &mut self,
         (vote, is_trusted): (&Vote, bool),
-        (host, service): (&impl CoreHost, &crate::ServiceState),
+        (host, service): (&impl CoreHost, &crate::shared::ServiceState),
         clients: &RwLock<Clients>,
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),

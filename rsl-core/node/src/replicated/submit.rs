@@ -6,9 +6,10 @@ use std::time::Duration;
 use rsl_core_protocol::types::Instant;
 
 use super::batch::{forgotten, repeated};
-use super::clients::MAX_CLIENTS;
-use super::{Application, Core, Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
-use crate::{Refused, ServiceState};
+use super::{Application, Core};
+use crate::service_data::clients::MAX_CLIENTS;
+use crate::service_data::{Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
+use crate::shared::{Refused, ServiceState};
 
 /// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor aborted yet. Further
 /// callers wait for a slot.

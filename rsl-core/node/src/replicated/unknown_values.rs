@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::ServiceState;
+use crate::shared::ServiceState;
 
 /// The most names in one alert.
 const MAX_NAMES: usize = 16;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::replicated::Time;
+use crate::service_data::Time;
 use crate::types::Instant;
 
 /// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.

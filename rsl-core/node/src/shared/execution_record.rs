@@ -5,17 +5,16 @@
 //! in the file while it executes its log. If the replica finds that flag when it next starts, it records each command before applying it.
 //! After startup, execution touches neither the file nor its lock, unless a command fails.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 
 use super::Progress;
 use crate::format::{EXECUTION_FILE, ExecutionNote, Unfinished};
-use crate::replicated::cure_of_unreadable;
+use crate::service_data::cure_of_unreadable;
 use crate::storage::{Disk, DiskFile, OpenMode, read_execution};
 use crate::types::Decree;
 

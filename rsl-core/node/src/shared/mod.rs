@@ -1,16 +1,15 @@
 //! What the loop of a node shares with the threads of the application.
 
-mod agreed;
 mod callbacks;
-mod checksums;
 mod clocks;
-mod command_checksums;
+mod execution_order;
 mod execution_record;
-mod history;
+mod notification;
 mod progress;
 mod request_queue;
 mod result;
 mod service;
+mod state_check;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -20,27 +19,21 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub(crate) use self::agreed::{Agreement, DigestKind, StoredVerdict, Verdict};
-pub use self::agreed::{Basis, DigestRecord};
 pub use self::callbacks::{CallbackLock, Inside};
-pub use self::checksums::samples_differ;
-pub(crate) use self::checksums::{Checksums, Comparison, compare};
 pub use self::clocks::CLOCK_TOLERANCE;
 pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
-pub(crate) use self::command_checksums::{CommandChecksums, SAMPLE_PARTS, Span, span_of};
+pub use self::execution_order::{Due, ExecutionOrder, NextVote, Step};
 pub(crate) use self::execution_record::ExecutionRecord;
-pub(crate) use self::history::History;
+pub use self::notification::Notification;
 pub use self::progress::Progress;
 pub(crate) use self::request_queue::Taken;
 pub use self::request_queue::{Grouping, RequestQueue, Stopwatch};
 pub use self::result::{Cookie, Refused};
-pub(crate) use self::service::{Applied, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
 use crate::engine::{Command, StopReason, Write};
-use crate::execution::ExecutionOrder;
-use crate::start::Started;
-use crate::types::{Configuration, Decree, MemberId, ProtocolVersion, SetId};
+use crate::state_check::History;
+use crate::types::{Configuration, Decree, MemberId, SetId};
 use crate::wire::Header;
 
 /// The part of a node that any thread may use. None of its methods waits for an event. Instead, the code that runs the node wakes a thread
@@ -96,25 +89,6 @@ impl NodeState {
             allows_saving: AtomicBool::new(true),
             failure: OnceLock::new(),
         }
-    }
-
-    /// Publishes the state that was restored at startup, and the protocol version with which the replica starts.
-    pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
-        let (progress, recovered) = (&self.progress, &started.recovered);
-        let is_under_repair =
-            self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
-        self.service.execution_record.set_end_of_start(recovered.accepted.decree());
-        progress
-            .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
-        progress.set_refuted(
-            !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops),
-        );
-        progress.set_executed(recovered.executed);
-        progress.set_finished(recovered.executed);
-        progress.set_passed(recovered.executed);
-        progress.set_version(version);
-        *self.stored.promised.lock() = recovered.relearn.is_none().then_some(recovered.promised);
-        *self.configuration.lock() = recovered.state_configuration.clone();
     }
 
     /// Writes the replica's final progress to its directory. Waits for the disk.

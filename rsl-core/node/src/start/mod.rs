@@ -2,6 +2,7 @@
 
 mod directory;
 mod errors;
+mod right_to_vote;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,8 +11,9 @@ use std::sync::Arc;
 
 pub use errors::{OtherMember, StartError};
 
+use self::right_to_vote::GivenList;
 use crate::files::{FileSettings, Files, Timer};
-use crate::node::right_to_vote::opening::{self, GivenList};
+use crate::shared::NodeState;
 use rsl_core_protocol::engine::Recovered;
 use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
 use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
@@ -149,15 +151,15 @@ impl Start<'_> {
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
-        opening::take_over(&self, &directory)?;
+        right_to_vote::take_over(&self, &directory)?;
         let found = IdentityAtStart::read(&**self.disk, directory.path());
         let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
         let mut identity = self
             .has_identity
-            .then(|| opening::open_identity(&self, &directory, found, random))
+            .then(|| right_to_vote::open_identity(&self, &directory, found, random))
             .transpose()?;
         let list = match &mut identity {
-            Some(record) => opening::check_list(&self, &directory, record)?,
+            Some(record) => right_to_vote::check_list(&self, &directory, record)?,
             None => GivenList::Fits,
         };
         let mut provenance = Provenance::default();
@@ -175,7 +177,7 @@ impl Start<'_> {
             self.check_stored_state(resume, &restored.recovered)?;
         }
         if let (GivenList::GrowsSoleMember, Some(given), Some(record)) = (list, self.members, &mut identity) {
-            opening::found_longer_list(given, &directory, record, &restored.recovered)?;
+            right_to_vote::found_longer_list(given, &directory, record, &restored.recovered)?;
         }
         log_notes(&restored.notes, is_first);
         if let Some(given) = self.members {
@@ -197,7 +199,7 @@ impl Start<'_> {
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_vouched = directory.is_vouched();
-        let history_beside = opening::history_beside(&self, directory.path());
+        let history_beside = right_to_vote::history_beside(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.given_members = self.members.cloned();
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
@@ -298,4 +300,25 @@ fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
 
 pub(crate) fn random_bytes(random: &mut dyn FnMut() -> u64) -> [u8; 16] {
     (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
+}
+
+impl NodeState {
+    /// Publishes the state that was restored at startup, and the protocol version with which the replica starts.
+    pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
+        let (progress, recovered) = (&self.progress, &started.recovered);
+        let is_under_repair =
+            self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
+        self.service.execution_record.set_end_of_start(recovered.accepted.decree());
+        progress
+            .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
+        progress.set_refuted(
+            !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops),
+        );
+        progress.set_executed(recovered.executed);
+        progress.set_finished(recovered.executed);
+        progress.set_passed(recovered.executed);
+        progress.set_version(version);
+        *self.stored.promised.lock() = recovered.relearn.is_none().then_some(recovered.promised);
+        *self.configuration.lock() = recovered.state_configuration.clone();
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::addresses::{completed, is_move, is_same_entry, stays_reachable};
+use super::addresses::{completed, is_move, is_same_entry, stays_reachable};
 use crate::types::{Configuration, MemberId, MemberSet, Node};
 use crate::wire::admin::{Edit, MAX_LISTED};
 

@@ -11,12 +11,14 @@
 //! |---|---|
 //! | `judge.rs` | what an edit makes of the members |
 //! | `review.rs` | the questions to new members, and the checks of a change in a single step |
+//! | `addresses.rs` | whether an entry moves its member |
 //! | `step.rs` | the next safe step |
 //! | `wish.rs` | the member with the caller |
 //! | `leading.rs` | the primary |
 //! | `attempts.rs` | the handovers of a leaving primary |
 //! | `notes.rs` | what the members tell each other |
 
+pub(crate) mod addresses;
 mod attempts;
 mod judge;
 mod leading;

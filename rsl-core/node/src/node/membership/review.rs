@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::addresses::{HostNames, is_move, is_same_place, stays_reachable};
+use super::addresses::{HostNames, is_move, is_same_place, stays_reachable};
 use crate::engine::{Absence, Probe, Status};
 use crate::node::releases::{Obstacle, Usage};
 use crate::shared::{Cookie, NodeState, Refused};

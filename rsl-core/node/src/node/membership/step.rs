@@ -3,8 +3,8 @@
 //! Nothing here predicts whether the wanted voters could lead. A leaving primary hands over to one of them,
 //! which gets an *early vote* for that if it has none. Only a primary that stays takes the last step.
 
+use super::addresses::{is_same_entry, stays_reachable};
 use super::judge::{Lists, votes};
-use crate::addresses::{is_same_entry, stays_reachable};
 use crate::node::releases;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;

@@ -12,8 +12,9 @@ use crate::engine::{Destination, Engine, Founding, Origin, Role, SetIdentity, St
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Past, Subject};
 use crate::node::{Action, Environment, NodeSettings};
-use crate::shared::{History, NodeState};
+use crate::shared::NodeState;
 use crate::start::Started;
+use crate::state_check::History;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, ListHash, Message, Reminder, Statement, Supplement};
 

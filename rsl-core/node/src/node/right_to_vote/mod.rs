@@ -3,20 +3,19 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `opening.rs` | at a start: whose directory this is, and whether the given list is its own |
 //! | `given_list.rs` | warns if the given list could found a second set |
 //! | `identity.rs` | keeps the identity file, and the statement that this replica sends |
 //! | `metadata.rs` | makes the small files durable before the records and messages that depend on them |
 //! | `receive.rs` | checks the sender of each message, and answers a refusal |
 //! | `generations.rs` | finds old directories |
-//! | `summaries.rs`, `differences.rs` | exchange and compare the hashes of the histories |
+//! | `summaries.rs` | exchanges the hashes of the histories, which `state_check` judges |
+//!
+//! The checks at a start are in `start/right_to_vote.rs`.
 
-pub(super) mod differences;
 mod generations;
 mod given_list;
 mod identity;
 mod metadata;
-pub(crate) mod opening;
 mod receive;
 mod summaries;
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::differences::{Decrees, Difference, Differences, Finding};
 use super::identity::IdentityState;
 use crate::engine::{Destination, Engine, Event, Role};
 use crate::format::Subject;
 use crate::node::Action;
 use crate::node::context::{Context, Turn};
 use crate::node::peers::{Links, probe};
+use crate::state_check::{Decrees, Difference, Differences, Finding, cause_to_stop};
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Named, Summary};
 
@@ -161,21 +161,7 @@ impl Summaries {
         let judged = || differences.judge(now, cx.settings.engine.member, members);
         let of_requests = refuted.map(Difference::Own).or_else(judged);
         findings.extend(of_requests.map(|difference| Finding::of(Subject::Requests, difference)));
-        findings.sort_by_key(|finding| finding.subject);
-        let cause = |finding: &Finding| match finding.difference {
-            Difference::Own(decrees) if finding.stops => Some((finding.subject, decrees)),
-            _ => None,
-        };
-        if let Some((subject, decrees)) = identity.differs() {
-            // If the replica has stopped because it diverged, keep only the differences in the answers to commands. Those identify the
-            // first command whose result differs.
-            findings.retain(|finding| {
-                finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
-            });
-            if !findings.iter().any(|finding| finding.subject == subject) {
-                findings.insert(0, Finding::of(subject, Difference::Own(decrees)));
-            }
-        } else if let Some(cause) = findings.iter().find_map(cause) {
+        if let Some(cause) = cause_to_stop(&mut findings, identity.differs()) {
             RareBranch::StoppedForDifference.reached();
             identity.note_difference(Some(cause));
             cx.state.differs.store(true, Ordering::Relaxed);

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Service;
-use super::agreement::is_sound;
-use super::rest::{AWAITED_PAUSE, ROUTINE_PAUSE};
+use super::state_check::agreement::is_sound;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
-use crate::replicated::{Kind, Time};
-use crate::shared::{Cookie, Grouping, MIN_DIGEST_PAUSE};
+use crate::service_data::{Kind, Time};
+use crate::shared::{Cookie, Grouping};
+use crate::state_check::{AWAITED_PAUSE, MIN_DIGEST_PAUSE, ROUTINE_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{Announcement, Checked, ServiceReport};
 
@@ -178,9 +178,9 @@ impl Service {
         }
     }
 
-    fn submit_own(&self, cx: &Context, kind: Kind, time: Option<Time>) -> Result<(), crate::Refused> {
+    fn submit_own(&self, cx: &Context, kind: Kind, time: Option<Time>) -> Result<(), crate::shared::Refused> {
         if !cx.state.request_queue.is_open() {
-            return Err(crate::Refused::NotPrimary);
+            return Err(crate::shared::Refused::NotPrimary);
         }
         cx.state.request_queue.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
     }

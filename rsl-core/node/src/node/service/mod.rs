@@ -3,51 +3,41 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the reports: when they are sent, and which ones count |
-//! | `recording` | which digest the primary records in the log |
-//! | `agreement` | what waits for a digest in the log |
-//! | `delegation` | when the primary leaves a digest to the secondaries |
-//! | `verdict` | a state that contradicts the log, and an operator's choice of the right one |
+//! | `state_check/` | compares the reports, and agrees on the digests in the log |
 //! | `rollout` | which checkpoints and states pass between different builds |
-//! | `comparison` | which members have other answers or another state |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
-//! | `rest` | the time since the last digest |
 //! | `time` | the clock of the majority |
 
-mod agreement;
-mod comparison;
-mod delegation;
 mod leading;
-mod recording;
 mod repairs;
-mod rest;
 mod rollout;
+mod state_check;
 mod time;
-mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use self::agreement::{Checking, checked};
-use self::comparison::Comparison;
-use self::delegation::Delegation;
 use self::leading::Leading;
 use self::repairs::Repairing;
-use self::rest::Rest;
 use self::rollout::Rollout;
+use self::state_check::agreement::{Checking, checked};
+use self::state_check::comparison::Comparison;
+use self::state_check::delegation::Delegation;
+use self::state_check::verdict::Judging;
 use self::time::Skew;
-use self::verdict::Judging;
 use super::context::{Context, Turn};
 use super::peers::Peers;
 use super::right_to_vote::{MAX_CHECKSUMS, REPEAT_INTERVAL};
 use super::{Action, Environment};
 use crate::engine::{ConnectionId, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
-use crate::replicated::Time;
-use crate::shared::{Applied, MAX_DIGESTS, Offset, SAMPLE_PARTS};
+use crate::service_data::Time;
+use crate::shared::Offset;
 use crate::start::Started;
+use crate::state_check::{Applied, MAX_DIGESTS, Rest, SAMPLE_PARTS};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
 use crate::wire::{Checked, Named, ServiceReport, StateReport};

@@ -13,7 +13,7 @@ use crate::format::{Repair, Repairs, Subject};
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::node::{Action, MetadataWrite};
-use crate::replicated::Kind;
+use crate::service_data::Kind;
 use crate::shared::{Cookie, Grouping};
 use crate::start::Started;
 use crate::types::{CommandPosition, Decree, Instant, MemberId, RareBranch};

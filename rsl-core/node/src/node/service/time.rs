@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Service;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
-use crate::replicated::Time;
+use crate::service_data::Time;
 use crate::shared::{LatestClock, MajorityClock, Offset};
 use crate::types::Instant;
 

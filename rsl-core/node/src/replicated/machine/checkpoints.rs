@@ -10,12 +10,13 @@ use rsl_core_storage::StoredPosition;
 
 use super::{Core, DueDigest};
 use crate::execution::Proof;
-use crate::replicated::canary::{Canary, Sharing};
-use crate::replicated::proof::{caught, proof};
-use crate::replicated::rules::{OfNewerBuild, TooOld};
+use crate::replicated::state_check::canary::{Canary, Sharing};
+use crate::replicated::state_check::proof::{caught, proof};
 use crate::replicated::streams::Saver;
-use crate::replicated::{Application, Clients, CoreHost, Objects, Snapshot, State, unknown_values};
-use crate::shared::Agreement;
+use crate::replicated::{Application, CoreHost, Objects, Snapshot, State, unknown_values};
+use crate::service_data::Clients;
+use crate::service_data::rules::{OfNewerBuild, TooOld};
+use crate::state_check::Agreement;
 
 const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
                        so start the member again (see docs/SERVICES.md#what-the-library-checks)";

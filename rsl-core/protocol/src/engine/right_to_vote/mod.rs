@@ -7,15 +7,15 @@
 //!
 //! | the member | or else | decided in |
 //! |---|---|---|
-//! | 1. owns the directory, whose small files fit the log | it fixes them or records a loss | storage: `takeover.rs`; node: `opening.rs` |
+//! | 1. owns the directory, whose small files fit the log | it fixes them or records a loss | storage: `takeover.rs`; node: `start/right_to_vote.rs` |
 //! | 2. has the identity of a set before it takes that set's votes | it waits for listed members or an inviter | here: `identity/` |
-//! | 3. has the member list that it voted with, or a longer one | it waits for a later configuration | node: `opening.rs`, `identity.rs` |
+//! | 3. has the member list that it voted with, or a longer one | it waits for a later configuration | node: `start/right_to_vote.rs`, `identity.rs` |
 //! | 4. lacks nothing that it may have promised or accepted | it is *in doubt*, and only learns | here: `admission.rs` |
 //!
 //! | the receiver finds that the sender | or else | decided in |
 //! |---|---|---|
 //! | 5. has the same set and member list, and the right address | it refuses the sender, and says why | here: `identity/sender_filter.rs` |
-//! | 6. has the same history | as in 5; a member that differs from a majority stops | node: `differences.rs` |
+//! | 6. has the same history | as in 5; a member that differs from a majority stops | node: `state_check/differences.rs` |
 //! | 7. still holds all that it once reported | as in 5; the sender is then in doubt | node: `generations.rs` |
 //!
 //! A member is *in doubt* if it may have lost promises or votes. That is so if its directory is empty, if its files show a loss, if another

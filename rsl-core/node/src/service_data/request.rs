@@ -138,23 +138,23 @@ pub enum Kind {
 
 /// A summary of all requests in one log entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
-    pub(super) time: Time,
+pub(crate) struct Head {
+    pub(crate) time: Time,
     /// The highest service version that any `Kind::Version` request in the entry sets.
-    pub(super) version: u32,
+    pub(crate) version: u32,
     /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save time.
-    pub(super) check: Option<bool>,
+    pub(crate) check: Option<bool>,
     /// True if at least one request is of kind `Digest` or `Readable`.
-    pub(super) has_records: bool,
+    pub(crate) has_records: bool,
     /// True if every request is of kind `Digest` or `Readable`.
-    pub(super) only_records: bool,
+    pub(crate) only_records: bool,
     /// True if at least one command is flagged to be checked for unknown fields.
-    pub(super) is_sealed: bool,
+    pub(crate) is_sealed: bool,
 }
 
 impl Head {
     /// Summarizes the requests in `vote`. `before` is the time of the previous batch.
-    pub(super) fn of(vote: &Vote, before: Time) -> Head {
+    pub(crate) fn of(vote: &Vote, before: Time) -> Head {
         let mut head = Head {
             time: before,
             version: 0,
@@ -329,7 +329,7 @@ impl Request<'_> {
 
     /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than diverge from the other members.
     #[inline]
-    pub(super) fn read(bytes: &[u8]) -> Request<'_> {
+    pub(crate) fn read(bytes: &[u8]) -> Request<'_> {
         Request::parse(bytes).unwrap_or_else(|error| panic!("{error}"))
     }
 }
@@ -388,7 +388,7 @@ mod tests {
             digest: 8,
             since: 9,
             scheme: 1,
-            basis: crate::replicated::Basis::OlderBuild(10),
+            basis: crate::service_data::Basis::OlderBuild(10),
         };
         for (kind, bytes) in [
             (

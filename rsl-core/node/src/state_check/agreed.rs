@@ -1,5 +1,6 @@
 //! Compares this member's state with the digests in the log. Only this comparison decides whether a state is wrong [V7-58].
 
+use crate::service_data::{Basis, DigestRecord};
 use crate::types::{Decree, RareBranch};
 
 /// How a build computes the digest of its state.
@@ -8,7 +9,7 @@ pub(crate) struct DigestKind {
     /// `version` is the service version of this build. `since` is the oldest service version that computes the same digest.
     pub(crate) version: u32,
     pub(crate) since: u32,
-    /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
+    /// See [`Traits::digest_scheme`](crate::replicated::Traits::digest_scheme).
     pub(crate) scheme: u32,
 }
 
@@ -21,69 +22,6 @@ impl DigestKind {
     /// Whether this build computes its digest in the same way as the log's digest `record`, and must therefore match it.
     pub(crate) fn is_bound_by(self, record: DigestRecord) -> bool {
         self.scheme == record.scheme && (self.since..=self.version).contains(&record.since)
-    }
-}
-
-/// Why a digest is in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Basis {
-    /// A majority of the voters has this digest, and no running voter with an older build has a different digest.
-    #[default]
-    Majority,
-    /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees with it. Neither digest is
-    /// declared correct, but members with newer builds report that they are not ready.
-    OlderBuild(u32),
-    /// The digest comes from the member whose state an operator has chosen as correct.
-    Operator,
-}
-
-/// A digest in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DigestRecord {
-    /// The digest is of the state after this decree.
-    pub decree: Decree,
-    /// The digest.
-    pub digest: u64,
-    /// The oldest version of the service that computes this digest, or the version of the set if that is higher.
-    pub since: u32,
-    /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
-    pub scheme: u32,
-    /// Why the digest is in the log.
-    pub basis: Basis,
-}
-
-impl DigestRecord {
-    /// The length of the short encoding of a `DigestRecord`, which release 1.1.0 can read. It is used if `basis` is `Basis::Majority` and
-    /// `scheme` is 0.
-    const SHORT: usize = 20;
-
-    pub(crate) fn encode(self) -> Vec<u8> {
-        let (basis, version) = match self.basis {
-            Basis::Majority => (0, 0),
-            Basis::OlderBuild(version) => (1, version),
-            Basis::Operator => (2, 0),
-        };
-        let mut bytes = [self.decree.0, self.digest].map(u64::to_le_bytes).concat();
-        bytes.extend([self.since, self.scheme, basis, version].map(u32::to_le_bytes).as_flattened());
-        if (self.scheme, basis) == (0, 0) {
-            bytes.truncate(DigestRecord::SHORT);
-        }
-        bytes
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<DigestRecord> {
-        let (decree, rest) = bytes.split_first_chunk()?;
-        let (digest, rest) = rest.split_first_chunk()?;
-        let [since, scheme, basis, version] = match rest.as_chunks() {
-            (&[since], []) => [since, [0; 4], [0; 4], [0; 4]],
-            (&[since, scheme, basis, version], []) => [since, scheme, basis, version],
-            _ => return None,
-        }
-        .map(u32::from_le_bytes);
-        let basis = *[Basis::Majority, Basis::OlderBuild(version), Basis::Operator]
-            .get(usize::try_from(basis).ok()?)?;
-        let (decree, digest) = (Decree(u64::from_le_bytes(*decree)), u64::from_le_bytes(*digest));
-        Some(DigestRecord { decree, digest, since, scheme, basis })
     }
 }
 

@@ -4,9 +4,10 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use super::machine::Ended;
-use super::{Application, load_head};
 use crate::execution::Proof;
+use crate::replicated::Application;
+use crate::replicated::machine::Ended;
+use crate::service_data::load_head;
 
 /// Describes whether several instances of the application's state may exist at once, and whether they may share data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,13 +22,13 @@ pub enum Objects {
 }
 
 /// Calls the application, and turns its panic into an error.
-pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(call))
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
 /// Creates the check that verifies a checkpoint of a state. `expected` is the state's digest, if it has one.
-pub(super) fn proof<A: Application + 'static>(
+pub(crate) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: io::Result<Option<u64>>,
     objects: Objects,

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::engine::Limits;
-use crate::replicated::Position;
+use crate::service_data::Position;
 use crate::types::Decree;
 
 /// The number of intervals into which a sample of checksums divides a range of commands. With 64, two members need three exchanges of

@@ -37,7 +37,7 @@ impl Job {
     }
 }
 
-/// One piece of work for [`Executor::perform`](super::Executor::perform).
+/// One piece of work for [`Executor::perform`](crate::execution::Executor::perform).
 #[derive(Debug)]
 pub enum Step {
     /// Execute the next decree.
@@ -77,7 +77,7 @@ pub enum NextVote {
 pub enum Due {
     /// The thread performs this step.
     Step(Step),
-    /// The thread copies the state from another member, see [`Executor::state_request`](super::Executor::state_request).
+    /// The thread copies the state from another member, see [`Executor::state_request`](crate::execution::Executor::state_request).
     CopyState,
     /// Notifications are ready. The execution thread wakes the callback thread, and then asks the queue for work again.
     Notifications,
@@ -414,12 +414,12 @@ impl ExecutionOrder {
     }
 
     /// Records that the application has received the `PrimaryRecovered` notification.
-    pub(super) const fn recovered(&mut self) {
+    pub(crate) const fn recovered(&mut self) {
         self.is_recovered = self.primary;
     }
 
     /// Queues votes from the log before all other jobs. `rest` is the range of later decrees that are still only on disk.
-    pub(super) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
+    pub(crate) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
         if let Some((first, last)) = rest {
             self.jobs.push_front(Job::ReadBack { first, last });
         }
@@ -430,15 +430,15 @@ impl ExecutionOrder {
     }
 
     /// Records that a decree cannot be executed, so that no later decree is executed either.
-    pub(super) const fn note_gap(&mut self) {
+    pub(crate) const fn note_gap(&mut self) {
         self.gap = true;
     }
 
-    pub(super) const fn has_gap(&self) -> bool {
+    pub(crate) const fn has_gap(&self) -> bool {
         self.gap
     }
 
-    pub(super) const fn has_loop(&self) -> bool {
+    pub(crate) const fn has_loop(&self) -> bool {
         !self.stopping && !self.is_engine_gone
     }
 
@@ -448,13 +448,13 @@ impl ExecutionOrder {
         !self.saves.is_empty() || !self.has_loop() || self.gap
     }
 
-    pub(super) const fn set_saving_snapshot(&mut self, yes: bool) {
+    pub(crate) const fn set_saving_snapshot(&mut self, yes: bool) {
         self.is_saving_snapshot = yes;
     }
 
     /// Records that the application asked for a checkpoint while executing `decree`. The execution thread then waits until the engine
     /// replies with `Save` or `Release` for that decree.
-    pub(super) const fn ask(&mut self, decree: Decree) {
+    pub(crate) const fn ask(&mut self, decree: Decree) {
         self.asked = Some(decree);
     }
 

@@ -5,19 +5,20 @@
 
 use std::collections::BTreeMap;
 
-use super::Service;
 use super::recording::digest_kind;
 use crate::format::Subject;
 use crate::node::context::Context;
-use crate::node::right_to_vote::differences::{Decrees, Difference, Differences, Finding, MAJORITY_TIMEOUT};
-use crate::shared::{Applied, Span, span_of};
+use crate::node::service::Service;
+use crate::state_check::{
+    Applied, Decrees, Difference, Differences, Finding, MAJORITY_TIMEOUT, Span, span_of,
+};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 use crate::wire::ServiceReport;
 
 type Reports<'a> = BTreeMap<MemberId, &'a ServiceReport>;
 
 #[derive(Debug, Default)]
-pub(super) struct Comparison {
+pub(in crate::node::service) struct Comparison {
     answers: Differences,
     /// The range of commands that contains the first differing answer, keyed by the peer's member id and incarnation.
     spans: BTreeMap<(MemberId, u64), Span>,
@@ -30,11 +31,11 @@ fn digest_at(digests: &[(Decree, u64)], decree: Decree) -> Option<u64> {
 }
 
 impl Comparison {
-    pub(super) fn has_differences(&self) -> bool {
+    pub(in crate::node::service) fn has_differences(&self) -> bool {
         !self.spans.is_empty() || !self.states.is_empty()
     }
 
-    pub(super) fn span_of(&self, member: MemberId) -> Option<Span> {
+    pub(in crate::node::service) fn span_of(&self, member: MemberId) -> Option<Span> {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
 

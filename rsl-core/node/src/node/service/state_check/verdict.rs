@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use std::mem;
 use std::time::Duration;
 
-use super::Service;
 use crate::engine::{Command, Event};
 use crate::format::Subject;
 use crate::node::context::Context;
-use crate::node::right_to_vote::differences::{Difference, Finding};
-use crate::shared::{Basis, MIN_DIGEST_PAUSE};
+use crate::node::service::Service;
+use crate::service_data::Basis;
+use crate::state_check::{Difference, Finding, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
 /// How long an operator's choice of this member's state as correct stays in force. The operator's tool renews the choice while it runs, so
@@ -22,7 +22,7 @@ const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Judging {
+pub(in crate::node::service) struct Judging {
     asks_again_at: Instant,
     /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at which that choice expires, and
     /// the decree after which a digest is needed.
@@ -33,13 +33,17 @@ pub(super) struct Judging {
 }
 
 impl Judging {
-    pub(super) fn wanted_digest(&self) -> Option<Decree> {
+    pub(in crate::node::service) fn wanted_digest(&self) -> Option<Decree> {
         self.choice.map(|(_, after)| after)
     }
 }
 
 impl Service {
-    pub(super) fn choose_state(&mut self, cx: &Context, now: Instant) -> Result<(), String> {
+    pub(in crate::node::service) fn choose_state(
+        &mut self,
+        cx: &Context,
+        now: Instant,
+    ) -> Result<(), String> {
         let (shared, own) = (&cx.state.service, cx.settings.engine.member);
         if shared.digest_kind().is_none() {
             return Err(
@@ -76,7 +80,7 @@ impl Service {
 
     /// Tells the engine and the readers whether the state matches the digests in the log, and carries out an operator's
     /// choice of the correct state.
-    pub(super) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
+    pub(in crate::node::service) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
         self.judging.choice.take_if(|(until, _)| now >= *until);
         let (verdict, to_save) = {
             let applied = &mut *cx.state.service.applied.lock();
@@ -112,7 +116,7 @@ impl Service {
     }
 
     /// Returns whether a state in memory still needs a checkpoint at `decree` or later.
-    pub(super) fn lacks_checkpoint(&self, cx: &Context, decree: Decree) -> bool {
+    pub(in crate::node::service) fn lacks_checkpoint(&self, cx: &Context, decree: Decree) -> bool {
         let is_saved = decree <= cx.files.current_checkpoint().unwrap_or_default();
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }

@@ -11,8 +11,7 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::wire::Announcement;
 
 use super::clients::{read_bytes, write_bytes};
-use super::request::{Key, RequestHash, Time};
-use super::{Fingerprint, NoAnswer};
+use super::{Fingerprint, Key, NoAnswer, RequestHash, Time};
 
 /// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved for the answers.
 pub const KEY_COST: u64 = 256;
@@ -23,7 +22,7 @@ type Expiry = (u64, Hash);
 
 impl Key {
     /// The feature that a member needs to read a request with this key.
-    pub(super) const fn feature(&self) -> u64 {
+    pub(crate) const fn feature(&self) -> u64 {
         if self.request.is_some() { Announcement::REQUEST_HASHES } else { Announcement::KEYS }
     }
 
@@ -32,7 +31,7 @@ impl Key {
     ///
     /// Every release measures retention by the time of the set, which jumps forward when a majority has correct clocks again. So the
     /// retention is extended by the amount that the time of the set may be behind.
-    pub(super) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
+    pub(crate) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
         let start = of_set.min(latest).max(written);
         Key {
             retention: self.retention.saturating_add(latest.0.saturating_sub(start.0)),
@@ -64,7 +63,7 @@ impl FirstUse {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     known: BTreeMap<Hash, FirstUse>,
     /// The keys that have a stored answer, ordered by expiry. All other keys of `known` are in `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
@@ -82,20 +81,20 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) const fn is_on(&self) -> bool {
+    pub(crate) const fn is_on(&self) -> bool {
         self.is_on
     }
 
-    pub(super) const fn has_requests(&self) -> bool {
+    pub(crate) const fn has_requests(&self) -> bool {
         self.has_requests
     }
 
     /// Whether the set has applied a request that needs the [feature](Key::feature) of this key.
-    pub(super) const fn uses_feature_of(&self, key: &Key) -> bool {
+    pub(crate) const fn uses_feature_of(&self, key: &Key) -> bool {
         if key.request.is_some() { self.has_requests } else { self.is_on }
     }
 
-    pub(super) const fn turned_back(&self) -> u64 {
+    pub(crate) const fn turned_back(&self) -> u64 {
         self.ahead
     }
 
@@ -104,7 +103,7 @@ impl Keys {
     }
 
     /// Adjusts the table when the time of the set is moved back by `by` microseconds. Each idempotency key keeps its remaining lifetime.
-    pub(super) const fn turn_back(&mut self, by: u64) {
+    pub(crate) const fn turn_back(&mut self, by: u64) {
         if self.is_on {
             self.ahead = self.ahead.saturating_add(by);
         }
@@ -112,7 +111,7 @@ impl Keys {
 
     /// Returns `None` if the request must be applied, and otherwise its stored answer or an error. `written` is the request's timestamp,
     /// and `time` is the time of its batch.
-    pub(super) fn find(
+    pub(crate) fn find(
         &self,
         (key, fingerprint): (Key, Fingerprint),
         written: Time,
@@ -140,7 +139,7 @@ impl Keys {
 
     /// Stores the key and the answer of a new request, and drops the expired keys. [`find`](Self::find) must have returned `None` for the
     /// request.
-    pub(super) fn remember(
+    pub(crate) fn remember(
         &mut self,
         (key, fingerprint): (Key, Fingerprint),
         time: Time,
@@ -183,7 +182,7 @@ impl Keys {
         }
     }
 
-    pub(super) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         into.write_u64::<LE>(self.ahead)?;
         into.write_u64::<LE>(self.known.len() as u64)?;
         for (hash, first) in &self.known {
@@ -200,7 +199,7 @@ impl Keys {
         Ok(())
     }
 
-    pub(super) fn load(from: &mut dyn Read, has_requests: bool) -> io::Result<Keys> {
+    pub(crate) fn load(from: &mut dyn Read, has_requests: bool) -> io::Result<Keys> {
         let mut keys = Keys { ahead: from.read_u64::<LE>()?, is_on: true, has_requests, ..Keys::default() };
         for _ in 0..from.read_u64::<LE>()? {
             let mut numbers = [0; 5];
@@ -218,7 +217,7 @@ impl Keys {
     }
 }
 
-pub(super) fn read_request_hash(from: &mut dyn Read) -> io::Result<RequestHash> {
+pub(crate) fn read_request_hash(from: &mut dyn Read) -> io::Result<RequestHash> {
     let mut hash = RequestHash::default();
     from.read_exact(&mut hash)?;
     Ok(hash)

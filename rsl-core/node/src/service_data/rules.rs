@@ -37,7 +37,7 @@ impl Rules {
 
     /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version. Older builds then refuse to
     /// load the state.
-    pub(super) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
         if build > self.version {
             into.write_all(SAVED_BY)?;
             into.write_u32::<LE>(build)?;
@@ -77,7 +77,7 @@ pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
 }
 
 /// Like [`load_head`], but fails if the state is too new for version `build` of the service.
-pub(super) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
+pub(crate) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
     let (rules, mut rest) = Rules::load(from, build)?;
     Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
 }
@@ -94,13 +94,13 @@ pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
 #[error(
     "a newer build, of version {saved_by}, has saved it during an upgrade, and this member has version {build}"
 )]
-pub(super) struct OfNewerBuild {
+pub(crate) struct OfNewerBuild {
     saved_by: u32,
     build: u32,
 }
 
 impl OfNewerBuild {
-    pub(super) fn is(error: &io::Error) -> bool {
+    pub(crate) fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|error| error.is::<OfNewerBuild>())
     }
 }
@@ -111,17 +111,17 @@ impl OfNewerBuild {
     "the set has version {set} of its service, and this member has version {own}: start it with version {set} or a later one \
      (see docs/RECOVERY.md#a-member-is-too-old)"
 )]
-pub(super) struct TooOld {
+pub(crate) struct TooOld {
     set: u32,
     own: u32,
 }
 
 impl TooOld {
-    pub(super) fn check(set: u32, own: u32) -> io::Result<()> {
+    pub(crate) fn check(set: u32, own: u32) -> io::Result<()> {
         if set > own { Err(io::Error::other(TooOld { set, own })) } else { Ok(()) }
     }
 
-    pub(super) fn is(error: &io::Error) -> bool {
+    pub(crate) fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|error| error.is::<TooOld>())
     }
 }

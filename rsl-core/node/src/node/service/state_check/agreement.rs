@@ -4,13 +4,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Service;
 use super::recording::digest_kind;
-use super::rest::AWAITED_PAUSE;
-use super::rollout::offers_checkpoints;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
-use crate::shared::{Applied, MIN_DIGEST_PAUSE};
+use crate::node::service::Service;
+use crate::node::service::rollout::offers_checkpoints;
+use crate::state_check::{AWAITED_PAUSE, Applied, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{Checked, ServiceReport};
 
@@ -18,7 +17,7 @@ use crate::wire::{Checked, ServiceReport};
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(super) struct Checking {
+pub(in crate::node::service) struct Checking {
     /// Whether `Applied::joined_at` is set. This spares most turns a lock.
     has_joined: bool,
     /// The last time at which the set was seen to be serving requests, or else that of the first look.
@@ -29,7 +28,7 @@ pub(super) struct Checking {
 
 impl Checking {
     /// Notes when the member first follows a serving set. Later commands do not delay its readiness.
-    pub(super) fn note_joining(&mut self, cx: &Context, now: Instant) {
+    pub(in crate::node::service) fn note_joining(&mut self, cx: &Context, now: Instant) {
         if !self.has_joined && cx.core.unready(now).is_none() {
             self.has_joined = true;
             cx.state.service.applied.lock().joined_at = Some(cx.core.passed());
@@ -39,7 +38,7 @@ impl Checking {
 }
 
 /// What this member reports of its state, which it may have given up since the last comparison.
-pub(super) fn checked(cx: &Context, applied: &Applied) -> Checked {
+pub(in crate::node::service) fn checked(cx: &Context, applied: &Applied) -> Checked {
     match applied.checked() {
         Checked::NoDigest => Checked::NoDigest,
         _ if cx.state.differs() => Checked::Contradicted,
@@ -49,7 +48,7 @@ pub(super) fn checked(cx: &Context, applied: &Applied) -> Checked {
 }
 
 /// Whether the sender has a state in which nothing has been found wrong.
-pub(super) fn is_sound(report: &ServiceReport) -> bool {
+pub(in crate::node::service) fn is_sound(report: &ServiceReport) -> bool {
     report.state.as_ref().is_some_and(|state| state.is_sound)
 }
 
@@ -58,7 +57,7 @@ impl Service {
     ///
     /// It needs one after each checkpoint, so that a restart can verify the checkpoint. If its state is
     /// unchecked or it has skipped a digest, it asks after the minimum interval between digests.
-    pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
+    pub(in crate::node::service) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.agreement.kind?;
         let lacks_first = applied.checked() == Checked::Unchecked && applied.checked_at < applied.to_check;
         let first = if lacks_first { applied.joined_at.map(|at| at.max(applied.to_check)) } else { None };
@@ -72,7 +71,7 @@ impl Service {
     }
 
     /// Tells the other threads whether the members can agree on a digest that checks this state.
-    pub(super) fn watch_agreement(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
+    pub(in crate::node::service) fn watch_agreement(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
         let Some(kind) = shared.digest_kind() else { return };
         let is_like_own = |report| digest_kind(report).is_some_and(|other| kind.is_like(other));
@@ -135,7 +134,7 @@ impl Service {
 
     /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save one, stores the error, so that
     /// a caller that waits for a checkpoint can give up.
-    pub(super) fn note_failed_saves(&self, cx: &Context) {
+    pub(in crate::node::service) fn note_failed_saves(&self, cx: &Context) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let reports = reports.filter(|(_, report)| offers_checkpoints(report));
         let failures: Option<Vec<_>> =

@@ -4,12 +4,11 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Service;
 use super::recording::digest_kind;
-use super::rest::{ROUTINE_PAUSE, Rest};
 use crate::engine::Event;
 use crate::node::context::Context;
-use crate::shared::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST};
+use crate::node::service::Service;
+use crate::state_check::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST, ROUTINE_PAUSE, Rest};
 use crate::types::{Decree, Instant, RareBranch};
 use crate::wire::ServiceReport;
 
@@ -17,7 +16,7 @@ use crate::wire::ServiceReport;
 const CATCH_UP: u32 = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Delegation {
+pub(in crate::node::service) struct Delegation {
     /// The time since the last digest of the other voters.
     rest: Rest,
     /// The decree of the last delegated digest, and when the loop noticed it.
@@ -35,18 +34,18 @@ pub(super) struct Delegation {
 }
 
 impl Delegation {
-    pub(super) const fn owed(&self) -> Option<Decree> {
+    pub(in crate::node::service) const fn owed(&self) -> Option<Decree> {
         self.owed
     }
 
     /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters finish, and lasts for the
     /// digest's duration multiplied by `times`.
-    pub(super) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
+    pub(in crate::node::service) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
         applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
     }
 
     /// Makes this member take the next digest itself.
-    pub(super) fn suspend(&mut self, cx: &Context) {
+    pub(in crate::node::service) fn suspend(&mut self, cx: &Context) {
         self.ordered_after = Some(cx.core.accepted());
         cx.state.service.may_delegate.store(false, Ordering::Relaxed);
     }
@@ -101,7 +100,7 @@ impl Service {
 
     /// Decides whether this primary delegates the next digest to the secondaries. Also decides whether the primary must compute a digest
     /// itself after the last delegated one.
-    pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
+    pub(in crate::node::service) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
         let newest_own = applied.digests.back().map(|(decree, _)| *decree);

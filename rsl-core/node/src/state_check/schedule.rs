@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use crate::shared::MIN_DIGEST_PAUSE;
+use super::MIN_DIGEST_PAUSE;
 use crate::types::Instant;
 
 /// The pause between routine digests, as a multiple of the last digest's duration. Digests thus take about 1% of the time.
-pub(super) const ROUTINE_PAUSE: u32 = 100;
+pub(crate) const ROUTINE_PAUSE: u32 = 100;
 /// The pause while a member waits for a digest. It exceeds the members' own minimum pause, so that no member
 /// skips the next digest.
-pub(super) const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
+pub(crate) const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 
 #[derive(Debug, Default)]
-pub(super) struct Rest {
+pub(crate) struct Rest {
     /// `number` is the sequence number of the last digest, `took` is how long it took to compute, and `since` is when the event loop saw it
     /// finish.
     number: u64,
@@ -24,7 +24,7 @@ pub(super) struct Rest {
 
 impl Rest {
     /// Records how long the last digest took. If its sequence number `number` is new, also records `now` as the time at which it finished.
-    pub(super) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
+    pub(crate) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
         if number > self.number {
             (self.number, self.since) = (number, now);
         }
@@ -32,7 +32,7 @@ impl Rest {
     }
 
     /// Whether the time since the last digest is at least `times` times that digest's duration.
-    pub(super) fn has_lasted(&self, times: u32) -> bool {
+    pub(crate) fn has_lasted(&self, times: u32) -> bool {
         self.now.since(self.since) >= self.took * times
     }
 }

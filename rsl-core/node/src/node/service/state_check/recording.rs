@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::Service;
 use crate::node::context::Context;
-use crate::replicated::Kind;
-use crate::shared::{Applied, Basis, DigestKind, DigestRecord};
+use crate::node::service::Service;
+use crate::service_data::{Basis, DigestRecord, Kind};
+use crate::state_check::{Applied, DigestKind};
 use crate::types::Decree;
 use crate::wire::{ServiceReport, StateReport};
 
@@ -21,7 +21,7 @@ struct Voter<'a> {
 }
 
 /// How the sender of a report computes its digest. `None` if the sender gives no digest.
-pub(super) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
+pub(in crate::node::service) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
     let state = report.state.as_ref().filter(|_| report.reproduced.is_some())?;
     Some(DigestKind { version: report.version, since: state.digest_since, scheme: state.digest_scheme })
 }
@@ -110,7 +110,7 @@ impl Voters<'_> {
 
 impl Service {
     /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if any.
-    pub(super) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
+    pub(in crate::node::service) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
         let ids = || cx.members.voters().map(|node| node.id);
         let majority = ids().count() / 2 + 1;

@@ -9,7 +9,7 @@ const MAX_DEPTH: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields of this struct.
-    pub(super) stored: u64,
+    pub(crate) stored: u64,
     /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a saved state.
     loose: Option<u32>,
     fields: Fields,
@@ -63,13 +63,13 @@ impl Fingerprint {
         }
     }
 
-    pub(super) fn of_unordered(command: &[u8]) -> Fingerprint {
+    pub(crate) fn of_unordered(command: &[u8]) -> Fingerprint {
         let sum = command.iter().fold(0, |sum: u64, byte| sum.wrapping_add(mix(1, (*byte).into())));
         Fingerprint::new(fingerprint(command), sum, true)
     }
 
     /// Whether the repeated request certainly has a different command from the first request.
-    pub(super) fn contradicts(self, repeat: Fingerprint) -> bool {
+    pub(crate) fn contradicts(self, repeat: Fingerprint) -> bool {
         let has_other_fields = self.fields.is_part_of(repeat.fields) || repeat.fields.is_part_of(self.fields);
         self.stored != repeat.stored
             && !has_other_fields

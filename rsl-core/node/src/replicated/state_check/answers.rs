@@ -4,11 +4,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rsl_core_protocol::wire::checksum;
 
-use super::{Answer, Position};
-use crate::shared::Applied;
+use crate::replicated::Answer;
+use crate::service_data::Position;
+use crate::state_check::Applied;
 
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(crate) struct Answers {
     /// The answers of the current batch. Streams of applied commands get them afterwards.
     batch: Encoded,
     /// The index of each applied command in the present batch, with the checksum of its answer.
@@ -20,26 +21,26 @@ pub(super) struct Answers {
 
 /// The encoded answers of one batch.
 #[derive(Debug, Default)]
-pub(super) struct Encoded {
+pub(crate) struct Encoded {
     bytes: Vec<u8>,
     /// For each command whose answer could be encoded: its index, and where the answer ends in `bytes`.
     ends: Vec<(u32, usize)>,
 }
 
 impl Encoded {
-    pub(super) fn get(&self, index: u32) -> Option<&[u8]> {
+    pub(crate) fn get(&self, index: u32) -> Option<&[u8]> {
         let place = self.ends.binary_search_by_key(&index, |(index, _)| *index).ok()?;
         Some(&self.bytes[place.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[place].1])
     }
 
-    pub(super) const fn size(&self) -> usize {
+    pub(crate) const fn size(&self) -> usize {
         self.bytes.capacity() + self.ends.capacity() * size_of::<(u32, usize)>()
     }
 }
 
 impl Answers {
     /// Encodes the answer to the command at `index`, records its checksum, and returns the encoded bytes.
-    pub(super) fn add(&mut self, index: u32, answer: &impl Answer) -> Result<&[u8], String> {
+    pub(crate) fn add(&mut self, index: u32, answer: &impl Answer) -> Result<&[u8], String> {
         if self.is_broken {
             return Err("its encoder has panicked".to_owned());
         }
@@ -61,12 +62,12 @@ impl Answers {
     }
 
     /// Ends a batch, and returns its encoded answers.
-    pub(super) fn take(&mut self) -> Encoded {
+    pub(crate) fn take(&mut self) -> Encoded {
         std::mem::take(&mut self.batch)
     }
 
     /// Adds the answer checksums of the batch of `applied.decree` to the running checksums that the members compare.
-    pub(super) fn publish(&mut self, applied: &mut Applied) {
+    pub(crate) fn publish(&mut self, applied: &mut Applied) {
         for (index, checksum) in self.checksums.drain(..) {
             // The same answers in another order give another checksum.
             let mixed = (checksum ^ checksum >> 29).wrapping_mul(

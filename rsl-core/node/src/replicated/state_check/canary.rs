@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use rsl_core_protocol::wire::Checksum;
 
-use super::Application;
 use super::proof::caught;
+use crate::replicated::Application;
 
 /// The first state object, which is kept to detect shared data, is never dropped if it saves fewer bytes than this. Such an object costs
 /// little memory, and can still detect data that becomes shared later.
@@ -52,7 +52,7 @@ impl Contents {
 
 /// Detects whether the application's state objects share data, by watching the first object that the factory has created. That object never
 /// loads a checkpoint or applies a command, so any change in it must come from shared data.
-pub(super) struct Canary<A> {
+pub(crate) struct Canary<A> {
     empty: Contents,
     stage: Stage<A>,
 }
@@ -69,13 +69,13 @@ enum Stage<A> {
 
 impl<A: Application> Canary<A> {
     /// Records the output of `save` for the application's first state object. Must be called before a second object is created.
-    pub(super) fn new(first: &A) -> Canary<A> {
+    pub(crate) fn new(first: &A) -> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
     /// Compares a fresh, empty state object with the first state object, which is kept to detect shared data. The first object may be
     /// dropped later only if both save the same bytes.
-    pub(super) fn see_new(&mut self, new: &A) {
+    pub(crate) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
             *digest = may_end.then(|| caught(|| new.digest()).ok()).flatten();
@@ -84,7 +84,7 @@ impl<A: Application> Canary<A> {
 
     /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept in order to detect shared
     /// data.
-    pub(super) fn keep_first(&mut self, replaced: A) {
+    pub(crate) fn keep_first(&mut self, replaced: A) {
         if let Stage::Live(digest) = self.stage {
             self.stage = Stage::Kept(replaced, digest);
         } else {
@@ -94,7 +94,7 @@ impl<A: Application> Canary<A> {
 
     /// Drops the first state object if it is large and has stayed empty while the live state changed, which shows that the two share no
     /// data. `of_state` is the live state's digest.
-    pub(super) fn see_digest(&mut self, of_state: u64) {
+    pub(crate) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()
             && self.empty.are_those_of(first)
@@ -105,7 +105,7 @@ impl<A: Application> Canary<A> {
 
     /// Checks whether the application's state objects share data, before a checkpoint is verified. Execution must be
     /// paused during this call.
-    pub(super) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
+    pub(crate) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
             Stage::Live(_) => true,
             Stage::Kept(first, _) => self.empty.are_those_of(first),
@@ -126,7 +126,7 @@ impl<A: Application> Canary<A> {
 }
 
 /// The result of the check for data that the state objects share.
-pub(super) enum Sharing {
+pub(crate) enum Sharing {
     Unseen,
     Seen,
     /// The check for shared data created a new state object, and doing so has changed the live state.

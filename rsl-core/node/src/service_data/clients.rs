@@ -8,12 +8,11 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
-use super::Fingerprint;
 use super::keys::{Keys, read_request_hash};
-use super::request::{Key, RequestHash, RequestId, Time};
+use super::{Fingerprint, Key, RequestHash, RequestId, Time};
 
 /// The maximum number of remembered clients. The client that has been silent longest is forgotten first.
-pub(super) const MAX_CLIENTS: usize = 10_000;
+pub(crate) const MAX_CLIENTS: usize = 10_000;
 /// The maximum size of all remembered answers. The oldest answers are dropped first.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// The maximum number of evicted clients whose last request number is kept.
@@ -70,7 +69,7 @@ pub struct Clients {
     /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on this field, because it can
     /// differ between members: an earlier release's checkpoint leaves it incomplete.
     earlier: Option<Forgotten>,
-    pub(super) keys: Keys,
+    pub(crate) keys: Keys,
 }
 
 /// For each evicted client, an upper bound of the request numbers that it has used.
@@ -135,7 +134,7 @@ fn read_count(from: &mut dyn Read, most: usize) -> io::Result<u64> {
 
 /// What is known about a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Known<'a> {
+pub(crate) enum Known<'a> {
     New,
     /// The request was executed. Its answer may be unknown.
     Answered(Option<&'a [u8]>),
@@ -145,7 +144,7 @@ pub(super) enum Known<'a> {
 
 impl Clients {
     /// Decides whether a request in the log is executed. A request from a client that was evicted from the table counts as new.
-    pub(super) fn find(&self, client: u64, number: u64) -> Known<'_> {
+    pub(crate) fn find(&self, client: u64, number: u64) -> Known<'_> {
         match self.clients.get(&client) {
             Some(known) if known.number == number => Known::Answered(known.answer.as_deref()),
             Some(known) if known.number > number => Known::Outdated,
@@ -154,19 +153,19 @@ impl Clients {
     }
 
     /// Whether the client is known to have used this request number for a different command [V7-61].
-    pub(super) fn has_other_command(&self, id: RequestId, fingerprint: Fingerprint) -> bool {
+    pub(crate) fn has_other_command(&self, id: RequestId, fingerprint: Fingerprint) -> bool {
         let known = self.clients.get(&id.client).filter(|known| known.number == id.number);
         known.and_then(|known| known.fingerprint).is_some_and(|known| known.contradicts(fingerprint))
     }
 
     /// Sets the fingerprint of the client's last request.
-    pub(super) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<Fingerprint>) {
+    pub(crate) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<Fingerprint>) {
         self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
     }
 
     /// Reads one client record. If two consecutive records have the same client and number, the first holds the
     /// fingerprint, and the second the answer.
-    pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
+    pub(crate) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let (client, number, length) =
             (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
         if length == KEY_RECORD {
@@ -209,13 +208,13 @@ impl Clients {
 
     /// Returns the highest request number that `client` may have used before it was evicted. Returns `None` if the client is still in the
     /// table.
-    pub(super) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
+    pub(crate) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
         self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
     }
 
     /// Starts tracking evicted clients in a way that is identical at all members. Returns false if that tracking has already started.
-    pub(super) fn begin_checking(&mut self) -> bool {
+    pub(crate) fn begin_checking(&mut self) -> bool {
         let is_first = self.earlier.is_none();
         self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
         is_first
@@ -226,11 +225,11 @@ impl Clients {
     ///
     /// Execution checks a request against this bound even if the leader has checked it already, because the client may have been evicted in
     /// between.
-    pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
+    pub(crate) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }
 
-    pub(super) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
+    pub(crate) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
         let answer = answer.filter(|answer| answer.len() <= MAX_ANSWER_BYTES).map(Vec::into_boxed_slice);
         self.requests += 1;
         let known = Client { number, answer, fingerprint: None, used: self.requests };
@@ -320,7 +319,7 @@ impl Clients {
 
 /// Writes the command's fingerprint, if any, and then its answer, each preceded by the request id. An earlier release reads both as answers
 /// to that request, and keeps the second.
-pub(super) fn write_records(
+pub(crate) fn write_records(
     id: RequestId,
     fingerprint: Option<u64>,
     answer: Option<&[u8]>,
@@ -335,7 +334,7 @@ pub(super) fn write_records(
 }
 
 /// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the key's request.
-pub(super) fn write_key(
+pub(crate) fn write_key(
     (Key { hash: [first, second], retention, memory, request, .. }, fingerprint): (Key, u64),
     time: Time,
     answer: Option<&[u8]>,
@@ -351,13 +350,13 @@ pub(super) fn write_key(
 }
 
 /// Writes the length of an answer, followed by its bytes.
-pub(super) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Result<()> {
     into.write_u64::<LE>(bytes.map_or(UNKNOWN_ANSWER, |bytes| bytes.len() as u64))?;
     into.write_all(bytes.unwrap_or_default())
 }
 
 /// Reads an answer of this length, and keeps at most `most` bytes of it.
-pub(super) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     if length == UNKNOWN_ANSWER {
         return Ok(None);
     }
@@ -368,6 +367,26 @@ pub(super) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Res
         io::copy(&mut bytes, &mut io::sink())?;
     }
     if bytes.limit() > 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(Some(answer)) }
+}
+
+/// Why a request with a request number or an idempotency key is neither applied nor answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// A later request of the same client was executed.
+    Outdated,
+    /// The request was executed or skipped before, and its answer is not available.
+    Lost,
+    /// The request number or idempotency key was already used for a different command.
+    OtherCommand,
+    /// The idempotency key is new, and the table of keys is full.
+    KeysFull,
+    /// The request is older than the retention period of its idempotency key, so it may be a duplicate.
+    KeyExpired,
+    /// The client was evicted from the table of clients, so the request may be a duplicate.
+    Forgotten {
+        /// The highest request number that the client may have used.
+        up_to: u64,
+    },
 }
 
 #[cfg(test)]

@@ -1,13 +1,11 @@
 //! Finds the members whose running checksum differs from this replica's, and decides by majority who is right [V7-47].
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
+use super::{Comparison, Decrees, Difference, compare, samples_differ};
 use crate::engine::Limits;
-use crate::format::Subject;
-use crate::shared::{Basis, Comparison, Verdict, compare, samples_differ};
-use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
+use crate::types::{Decree, Instant, MemberId, MemberSet};
 
 /// When members differ, this is how long to wait for a majority to agree with either side. After that, the difference is reported as
 /// undecided.
@@ -15,12 +13,6 @@ pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The operator is no longer told about a diverged member once that member has been silent for this long. Running members resend their
 /// checksums at a shorter interval.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
-
-const CHOOSE_STATE: &str =
-    "To give all members the state of the one that is right, run `rsl choose-state MEMBER ID` with its id";
-
-/// A range of decrees, given by its first and its last decree.
-pub(crate) type Decrees = (Decree, Decree);
 
 /// What this replica knows about a peer's current process.
 #[derive(Debug)]
@@ -32,116 +24,6 @@ struct Peer {
     /// the time of its discovery. The range in `different` can only shrink.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
-}
-
-/// A difference between members, and which side is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Difference {
-    /// The named member has diverged: a majority agrees with this replica.
-    Theirs(MemberId, Decrees),
-    /// The named member and this replica differ, and neither is known to have a majority on its side.
-    Undecided(MemberId, Decrees),
-    /// This replica has diverged: a majority agrees on a different value.
-    Own(Decrees),
-    /// This replica's state does not match a digest in the log. The alert tells the operator to use `next_version` as the service's version
-    /// if the digest was changed on purpose. It is `None` if that advice would lose a saved value.
-    Verdict { verdict: Verdict, next_version: Option<u32> },
-}
-
-/// A difference, as it is reported to the operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    pub(crate) subject: Subject,
-    pub(crate) difference: Difference,
-    /// The first command that was answered differently, if that is known.
-    pub(crate) first: Option<CommandPosition>,
-    /// Whether a member stops if it differs from a majority in this `Subject` (requests, answers or state).
-    pub(crate) stops: bool,
-}
-
-impl Finding {
-    pub(crate) const fn of(subject: Subject, difference: Difference) -> Finding {
-        Finding { subject, difference, first: None, stops: true }
-    }
-
-    /// Whether this finding makes the replica not ready.
-    pub(crate) const fn is_unready(self) -> bool {
-        self.stops && !matches!(self.difference, Difference::Theirs(..))
-    }
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = match self.difference {
-            Difference::Theirs(_, decrees) | Difference::Undecided(_, decrees) | Difference::Own(decrees) => {
-                decrees
-            }
-            Difference::Verdict { verdict, next_version } => return write_verdict(f, verdict, next_version),
-        };
-        let place = match self.first {
-            Some(first) => format!("first at position {first}"),
-            None if from == to => format!("in decree {from}"),
-            None => format!("in the decrees {from} to {to}"),
-        };
-        let what = self.subject.difference();
-        match self.difference {
-            Difference::Theirs(member, _) => write!(f, "member {member} has {what} than a majority, {place}"),
-            Difference::Undecided(member, _) => {
-                write!(
-                    f,
-                    "member {member} has {what} than this replica, {place}, and no majority shows which are right"
-                )
-            }
-            Difference::Own(_) if self.stops => write!(
-                f,
-                "this replica has {what} than a majority, {place}: it neither serves nor votes, and keeps its files"
-            ),
-            Difference::Own(_) | Difference::Verdict { .. } => {
-                write!(f, "this replica has {what} than a majority, {place}")
-            }
-        }?;
-        if self.subject == Subject::State && matches!(self.difference, Difference::Undecided(..)) {
-            write!(
-                f,
-                ". Either the states differ, as after an `apply` that is not deterministic, or the digest depends on the \
-                 process, as a seeded hash does. `rsl backup MEMBER FILE --on ID --unchecked` saves one member's state. \
-                 {CHOOSE_STATE}"
-            )?;
-        }
-        write!(f, " (see {})", self.subject.section())
-    }
-}
-
-fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Option<u32>) -> fmt::Result {
-    let section = "see docs/RECOVERY.md#a-state-contradicts-the-log";
-    write!(f, "this replica has another state after decree {} than ", verdict.record.decree)?;
-    match verdict.record.basis {
-        Basis::Majority => write!(f, "the members have agreed on"),
-        Basis::Operator => write!(f, "the member that an operator has chosen"),
-        Basis::OlderBuild(version) => {
-            write!(
-                f,
-                "a member with version {version}, and the members have agreed on no digest that shows which is right"
-            )
-        }
-    }?;
-    let effect = if verdict.stops {
-        "it neither serves nor leads"
-    } else {
-        "it serves, but the upgrade must not continue"
-    };
-    let Some(next_version) = next_version else {
-        return write!(
-            f,
-            ": {effect}. Its build has no field for a saved value, which an earlier alert names. Start the \
-             earlier build (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
-        );
-    };
-    write!(
-        f,
-        ": {effect}. If its build is new, start the earlier one. If the digest was meant to change, give the service version {next_version}, \
-         and set digest_since_version to {next_version}. {CHOOSE_STATE} ({section})"
-    )
 }
 
 #[derive(Debug, Default)]
@@ -261,7 +143,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::shared::Checksums;
+    use crate::state_check::Checksums;
     use crate::types::Node;
 
     const FIFTH: Decrees = (Decree(5), Decree(5));

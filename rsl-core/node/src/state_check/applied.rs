@@ -1,0 +1,125 @@
+//! What the application has done so far, and how far its state is checked [V7-58].
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{Agreement, Checksums, CommandChecksums};
+use crate::service_data::{Rules, Time};
+use crate::types::Decree;
+use crate::wire::Checked;
+
+/// The number of newest digests that a member keeps and reports.
+pub(crate) const MAX_DIGESTS: usize = 8;
+
+/// After computing a digest, a member skips optional digests for a while. The pause is the duration of that computation times this factor.
+pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
+
+/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary computes a cheap digest itself
+/// instead of leaving it to the secondaries. A member with a state on disk recomputes a cheap digest when the set becomes idle.
+pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
+
+/// What the application has done so far.
+#[derive(Debug, Default)]
+pub(crate) struct Applied {
+    /// The last decree whose commands the state contains. The next two fields hold the state's time and `Rules` at that decree.
+    pub(crate) decree: Decree,
+    pub(crate) time: Time,
+    pub(crate) rules: Rules,
+    /// The running checksum of the answers. `answers` holds its values at the ends of decrees, and `command_checksums` holds its value
+    /// after each recent command.
+    pub(crate) answers: Checksums,
+    pub(crate) command_checksums: CommandChecksums,
+    /// The checksum of the answers in the present decree.
+    pub(crate) of_decree: u64,
+    /// The answers cannot be encoded, so there are no checksums of them.
+    pub(crate) lacks_answers: bool,
+    /// The newest digests.
+    pub(crate) digests: VecDeque<(Decree, u64)>,
+    /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is how long the last digest took.
+    pub(crate) digest_count: u64,
+    pub(crate) digest_took: Duration,
+    /// The decree of the last completed digest request, whether the digest succeeded, failed or was skipped.
+    pub(crate) ended_check: Decree,
+    /// The decree of the last digest that this member skipped. Cleared when the member computes a later digest. A digest in progress does
+    /// not count as skipped.
+    pub(crate) left_out: Option<Decree>,
+    /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member computes a later digest
+    /// itself [V7-65].
+    pub(crate) delegated: Option<Decree>,
+    /// The decree of the last digest that this member left to the secondaries to compute. Unlike `delegated`, it is not cleared by a later
+    /// digest.
+    pub(crate) last_delegated: Option<Decree>,
+    /// The application has applied a batch since the members last took a digest.
+    pub(crate) has_new_commands: bool,
+    /// The last decree that contained a digest request.
+    pub(crate) checked_at: Decree,
+    /// The last decree that may have changed the state.
+    pub(crate) changed_at: Decree,
+    /// The last chosen decree when the member first followed a serving set with this state.
+    pub(crate) joined_at: Option<Decree>,
+    /// What `changed_at` was at `joined_at`. A digest of this decree or a later one covers all that the
+    /// member has loaded, replayed and caught up on.
+    pub(crate) to_check: Decree,
+    /// The members cannot be expected to agree on a digest of this member's kind.
+    pub(crate) is_incomparable: bool,
+    /// Why the last digest has failed.
+    pub(crate) failed_digest: Option<String>,
+    /// The set is stalled until its new members get a first checkpoint, so it cannot agree on a digest for it.
+    pub(crate) owes_first_checkpoint: bool,
+    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
+    pub(crate) has_sealed_command: bool,
+    pub(crate) agreement: Agreement,
+    /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a digest.
+    pub(crate) to_cover: Option<Decree>,
+    /// The decree of the newest checkpoint that this member has refused because a newer build saved it. The member must supersede it, or
+    /// the next upgrade would load the state of the withdrawn build [V7-63].
+    pub(crate) withdrawn: Decree,
+}
+
+impl Applied {
+    /// The digest of the state after this decree, if this member has taken it lately.
+    pub(crate) fn digest_at(&self, decree: Decree) -> Option<u64> {
+        self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+    }
+
+    /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application provides no digest.
+    pub(crate) fn reproduced(&self) -> Option<Decree> {
+        let agreement = &self.agreement;
+        let is_void = agreement.verdict().is_some() || self.failed_digest.is_some();
+        agreement.kind.is_some().then_some(if is_void { Decree::ZERO } else { agreement.reproduced })
+    }
+
+    /// How far the state is checked, if only a digest of `decree` or a later one counts [V7-58].
+    pub(crate) fn checked_from(&self, decree: Decree) -> Checked {
+        let agreement = &self.agreement;
+        if agreement.kind.is_none() {
+            Checked::NoDigest
+        } else if agreement.verdict().is_some() {
+            Checked::Contradicted
+        } else if self.failed_digest.is_some() && agreement.matched < decree.max(Decree(1)) {
+            Checked::Unchecked
+        } else if agreement.matched >= decree {
+            Checked::Matched
+        } else if self.is_incomparable || agreement.reproduced >= decree {
+            Checked::NotComparable
+        } else {
+            Checked::Unchecked
+        }
+    }
+
+    /// How far the state with which this member began to follow the set is checked.
+    pub(crate) fn checked(&self) -> Checked {
+        self.checked_from(self.to_check)
+    }
+
+    /// The decree of the last digest that this member left to the secondaries to compute, if that digest is not in the log yet.
+    pub(crate) fn unrecorded(&self) -> Option<Decree> {
+        self.delegated.filter(|decree| *decree > self.agreement.newest())
+    }
+
+    /// Restarts the answer checksums after `decree`, because this process did not compute the earlier answers.
+    pub(crate) fn restart(&mut self, decree: Decree) {
+        self.answers.restart(decree);
+        self.command_checksums.restart(decree);
+    }
+}
