@@ -8,26 +8,9 @@
 //! | file | duty |
 //! |---|---|
 //! | `plan.rs` | what a seed determines: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`, `plan/slips.rs`) |
-//! | `world.rs`, `event.rs` | the scheduler and what happens at each event |
-//! | `start.rs`, `endings.rs` | the start of a process; its stops and crashes |
-//! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of a node, and their actions on network and disk |
-//! | `apply.rs`, `state_copy.rs` | the threads of a process that call the application |
-//! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
-//! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
-//! | `excuses.rs` | the one list of what is forgiven, and the ceilings of the profiles |
-//! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
-//! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
-//! | `slips.rs`, `belonging.rs` | an operator's mistakes: with one directory; with twins, lists, second sets and forks, which have rules of their own |
-//! | `wishes.rs`, `operator.rs` | changes of the members, by a list of wanted members or directly; `rsl vouch` |
-//! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
-//! | `quiet.rs` | the end of a run: the library's own work under a light load, and in an idle set |
-//! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
-//! | `disk.rs`, `disk/damage.rs`, `network.rs`, `addresses.rs`, `transfer.rs` | the simulated disk, network, addresses and learn port |
-//! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
-//! | `decay.rs` | files that go bad under a running member, and saves that hang |
-//! | `misreport.rs` | a member that reports one wrong value |
-//! | `checker.rs`, `history.rs`, `written.rs` | the safety rules |
-//! | `tables.rs` | the check that a replica forgets what has ended |
+//! | `world/` | the scheduler, and the machines, disks, network, processes, clients and operators |
+//! | `faults/` | what goes wrong: failures of machines, and mistakes of operators and services |
+//! | `checks/` | the rules of safety and liveness, the fault model, and the excuses |
 //! | `rng.rs`, `trace.rs`, `counts.rs` | random choices; the trace and its hash; event counters |
 //!
 //! # What is checked, and where
@@ -76,69 +59,24 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod addresses;
-mod app;
-mod apply;
-mod belonging;
-mod booting;
 #[cfg(test)]
 mod busy;
-mod checker;
-mod clients;
+mod checks;
 mod counts;
-mod decay;
-mod disk;
-mod endings;
-mod event;
-mod examination;
-mod excuses;
 mod faults;
-mod flawed_states;
-mod forwards;
-mod handover;
-mod history;
-mod identity;
-mod incidents;
-mod liveness;
-mod log;
-mod loss;
-mod machine;
-mod messages;
-mod misreport;
-mod network;
-mod new_set;
-mod operator;
-mod outage;
-mod perform;
 mod plan;
-mod process;
-mod quiet;
-mod releases;
 mod rng;
 #[cfg(test)]
 mod schedules;
-mod service;
-mod slips;
-mod soundness;
-mod start;
-mod state_copy;
-mod swaps;
-mod tables;
-mod tools;
 mod trace;
-mod transfer;
-mod wishes;
-mod witnesses;
 mod world;
-mod writing;
-mod written;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-pub use checker::Violation;
+pub use checks::checker::Violation;
+pub use checks::excuses::{Excuse, Excuses, Scope};
 pub use counts::Counts;
-pub use excuses::{Excuse, Excuses, Scope};
 use plan::Plan;
 pub use plan::{Defaults, Profile};
 use rsl_core_protocol::types::RareBranch;

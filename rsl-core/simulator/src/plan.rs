@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::loss::losses;
 use super::rng::Rng;
+use crate::faults::loss::losses;
 pub use defaults::Defaults;
 use defaults::is_recommended;
 pub(super) use durations::Durations;

@@ -5,13 +5,13 @@ mod successors;
 
 use std::time::Duration;
 
-use super::disk::{Harm, Loss};
-use super::excuses::Excuse;
 use super::plan::{Fault, Incident, Plan, Profile, Stop};
-use super::service::Flaw;
-use super::soundness::{Soundness, voters_of};
 use super::trace::Trace;
 use super::world::World;
+use crate::checks::excuses::Excuse;
+use crate::checks::soundness::{Soundness, voters_of};
+use crate::world::disk::{Harm, Loss};
+use crate::world::service::Flaw;
 use rsl_core_protocol::types::{ProtocolVersion, RareBranch};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Fault, Plan, Profile};
-use crate::disk::Harm;
 use crate::rng::Rng;
+use crate::world::disk::Harm;
 
 impl Plan {
     pub(super) fn with_decay(mut self, profile: Profile) -> Plan {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::Step;
-use crate::disk::{Crash, Harm, Loss};
-use crate::misreport::Misreport;
+use crate::faults::misreport::Misreport;
 use crate::rng::Rng;
-use crate::tools::Tool;
+use crate::world::disk::{Crash, Harm, Loss};
+use crate::world::tools::Tool;
 
 /// What happens to messages that a partition stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Fault, Plan};
-use crate::disk::Crash;
 use crate::rng::Rng;
+use crate::world::disk::Crash;
 use rsl_core_protocol::engine::Limits;
 
 /// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its least value to its default.

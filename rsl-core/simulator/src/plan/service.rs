@@ -5,9 +5,9 @@ use std::time::Duration;
 use rsl_core_node::replicated::Objects;
 
 use super::{Fault, Plan, Profile};
-use crate::disk::{Crash, Loss};
 use crate::rng::Rng;
-use crate::service::{Defect, DigestChange, Flaw};
+use crate::world::disk::{Crash, Loss};
+use crate::world::service::{Defect, DigestChange, Flaw};
 
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! An operator's slips: a few episodes, each a series of steps at random times. `belonging.rs` performs and judges them.
+//! An operator's slips: a few episodes, each a series of steps at random times. `faults/belonging.rs` performs and judges them.
 
 mod episodes;
 

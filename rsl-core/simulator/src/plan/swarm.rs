@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
 use super::{Defaults, Durations, Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
-use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
-use crate::tools::Tool;
+use crate::world::disk::{Crash, Harm, Loss};
+use crate::world::tools::Tool;
 use rsl_core_protocol::engine::Window;
 use rsl_core_protocol::types::ProtocolVersion;
 use rsl_core_storage::Retention;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{SECOND, sets};
+use crate::checks::soundness::voters_of;
 use crate::plan::{Durations, Fault, Plan, Stop, Weather, member_set};
-use crate::soundness::voters_of;
 use crate::trace::Trace;
 use crate::world::{Event, World};
 use rsl_core_protocol::types::MemberSet;

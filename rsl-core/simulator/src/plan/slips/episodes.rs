@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Kind, SPARES, Step};
-use crate::disk::Crash;
 use crate::plan::{Fault, Stop};
 use crate::rng::Rng;
+use crate::world::disk::Crash;
 
 /// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
 pub(super) struct Author {

@@ -1,0 +1,520 @@
+//! The safety rules, checked from outside: what replicas send, log, execute, promise, and find again after a restart.
+
+mod messages;
+mod restart;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use super::excuses::{Excuse, Excuses};
+use super::history::{History, Key, value_of};
+use crate::faults::belonging::Histories;
+use crate::plan::member;
+use crate::rng::Rng;
+use crate::world::machine::Call;
+use crate::world::new_set::Inheritance;
+use crate::world::service::{Population, payload_of};
+use rsl_core_protocol::engine::{AppendSeq, Fate, Write};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::CheckpointReader;
+
+/// A rule that was broken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The clause, or what else was expected.
+    pub rule: &'static str,
+    /// What happened.
+    pub text: String,
+}
+
+impl Violation {
+    pub(crate) fn new(rule: &'static str, text: impl Into<String>) -> Violation {
+        Violation { rule, text: text.into() }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{}] {}", self.rule, self.text)
+    }
+}
+
+type Check = Result<(), Violation>;
+
+/// A record on its way to the disk.
+#[derive(Debug)]
+struct Pending {
+    seq: AppendSeq,
+    record: Record,
+    /// A proposal of this replica.
+    own: bool,
+}
+
+/// What is known of one replica, across its restarts.
+#[derive(Debug, Default)]
+struct Facts {
+    pending: VecDeque<Pending>,
+    /// Vote records known to be durable.
+    durable: BTreeSet<(Decree, Ballot)>,
+    /// The durable votes that no linked vote has replaced.
+    kept: BTreeSet<(Decree, Ballot)>,
+    /// The highest ballot known to be durable.
+    promised: Ballot,
+    /// The newest vote in the log, with its value.
+    held: (Position, u64),
+    /// Values of the votes of this replica by position.
+    values: BTreeMap<(Decree, Ballot), u64>,
+    /// The durable votes that are linked to the one before, each with its configuration.
+    linked: BTreeMap<(Decree, Ballot), u32>,
+    /// The highest ballot that the replica has promised or acknowledged.
+    spoken: Ballot,
+    /// The newest vote that the replica has acknowledged, whether that vote was linked, and its configuration.
+    acked: Position,
+    acked_linked: bool,
+    acked_in: u32,
+    /// The number and size of a configuration that the replica has entered. For a legacy replica, the check waits for its appends.
+    entered: Option<(u32, usize)>,
+    /// The open requests of this run by token, each with the highest decree that had been answered when it was submitted.
+    tokens: BTreeMap<u64, Decree>,
+    /// The replica has acknowledged a vote since its start.
+    has_voted: bool,
+    /// After a loss of data: the last decree that was chosen with the replica's help. Its next acknowledgement resets this.
+    owed: Decree,
+    /// After a loss of data: the configuration of the last lost acknowledgement, and the nodes whose status has arrived since.
+    forgot_in: u32,
+    heard: BTreeSet<usize>,
+    /// The last chosen decree at the time of that loss.
+    forgot_at: Decree,
+    /// The last proposed decree at that time, and the highest ballot that the replica has forgotten.
+    forgot_through: Position,
+}
+
+impl Facts {
+    /// Records that a vote is durable.
+    fn keep(&mut self, vote: &Vote) {
+        if vote.is_linked() {
+            // A linked vote replaces all votes from its decree on.
+            self.kept.split_off(&(vote.decree(), Ballot::EMPTY));
+            self.linked.insert((vote.decree(), vote.ballot()), vote.header().configuration);
+        }
+        self.kept.insert((vote.decree(), vote.ballot()));
+        self.durable.insert((vote.decree(), vote.ballot()));
+    }
+}
+
+/// Checks the safety rules throughout a run.
+#[derive(Debug)]
+pub(crate) struct Checker {
+    pub(crate) history: History,
+    /// The tree of all states, which is kept only in a run with slips.
+    pub(crate) histories: Histories,
+    has_slips: bool,
+    pub(crate) excuses: Excuses,
+    /// `Some` in the world of a new set.
+    pub(crate) inheritance: Option<Inheritance>,
+    /// A slip has happened, so `history` stands still, and the rules that need it have ended.
+    is_mixed_up: bool,
+    /// The clients of a service on the core of `Replicated`.
+    pub(crate) population: Population,
+    facts: Vec<Facts>,
+    /// Requests acknowledged to clients.
+    acknowledged: Vec<Vec<u8>>,
+    /// How many forwarded requests have found the queue of the primary full.
+    pub(crate) busy: usize,
+    /// Forwarded requests that a replica has reported as never to be executed.
+    refused: Vec<Vec<u8>>,
+    pub(crate) aborted: u64,
+    /// The highest decree that a client has got an answer from.
+    pub(crate) answered: Decree,
+    /// Which nodes run the model of the legacy library at present.
+    models: Vec<bool>,
+    /// Cookies that a legacy replica delivered twice.
+    pub(crate) doubled: u64,
+    /// Restarts of legacy replicas that would have forgotten a promise or a vote, or that fail an assertion.
+    pub(crate) forgotten: u64,
+    /// Starts of legacy replicas that failed until an operator had cut a torn record off the log.
+    pub(crate) repaired: u64,
+}
+
+impl Checker {
+    pub(crate) fn is_legacy(&self, node: usize) -> bool {
+        self.models[node]
+    }
+
+    pub(crate) fn swap(&mut self, node: usize) {
+        self.models[node] ^= true;
+    }
+
+    pub(crate) const fn is_mixed_up(&self) -> bool {
+        self.is_mixed_up
+    }
+
+    pub(crate) const fn mix_up(&mut self) {
+        self.is_mixed_up = true;
+        self.population.allow_forks();
+    }
+
+    /// A new set begins in the middle of a history, so it is checked against the states of the old set instead.
+    pub(crate) fn inherit(&mut self, inheritance: Inheritance) {
+        self.inheritance = Some(inheritance);
+        self.mix_up();
+    }
+
+    pub(crate) fn add_machine(&mut self, is_legacy: bool) {
+        self.facts.push(Facts::default());
+        self.models.push(is_legacy);
+    }
+
+    pub(crate) fn new(configuration: &Configuration, seed: u64, has_slips: bool) -> Checker {
+        let mut history = History::default();
+        history.first_configuration(configuration.number, Arc::clone(&configuration.members));
+        Checker {
+            busy: 0,
+            history,
+            histories: Histories::new(),
+            has_slips,
+            excuses: Excuses::default(),
+            inheritance: None,
+            is_mixed_up: false,
+            population: Population::new(Rng::new(seed, 16)),
+            facts: Vec::new(),
+            acknowledged: Vec::new(),
+            refused: Vec::new(),
+            aborted: 0,
+            answered: Decree::ZERO,
+            models: Vec::new(),
+            doubled: 0,
+            forgotten: 0,
+            repaired: 0,
+        }
+    }
+
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.acknowledged.len() as u64
+    }
+
+    pub(crate) fn last_acknowledged(&self) -> Option<&[u8]> {
+        self.acknowledged.last().map(Vec::as_slice)
+    }
+
+    /// Whether the request with this token is acknowledged.
+    pub(crate) fn has_acknowledged(&self, token: u64) -> bool {
+        let number = format!("request {token} ");
+        self.acknowledged.iter().rev().any(|request| payload_of(request).starts_with(number.as_bytes()))
+    }
+
+    /// The tokens of the requests that were given to this node, and have not ended.
+    pub(crate) fn open_requests(&self, node: usize) -> impl Iterator<Item = &u64> {
+        self.facts[node].tokens.keys()
+    }
+
+    /// Whether a replica has acknowledged a vote since its start.
+    pub(crate) fn has_voted(&self, node: usize) -> bool {
+        self.facts[node].has_voted
+    }
+
+    /// The configuration of the newest vote that a replica has acknowledged and not lost.
+    pub(crate) fn voted_in(&self, node: usize) -> u32 {
+        self.facts[node].acked_in
+    }
+
+    /// The decree of the newest vote that a replica has acknowledged and not lost.
+    pub(crate) fn acknowledged_by(&self, node: usize) -> Decree {
+        self.facts[node].acked.decree
+    }
+
+    /// The decree of the newest durable vote of a replica.
+    fn newest_durable(&self, node: usize) -> Decree {
+        self.facts[node].kept.last().map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was chosen with its help.
+    fn speaks_for(&self, node: usize, decree: Decree) -> Check {
+        let owed = self.facts[node].owed;
+        if decree < owed && !self.is_mixed_up {
+            let text = format!("node {node} votes or answers with {decree}; {owed} was chosen with its help");
+            return Err(Violation::new("HARD-395", text));
+        }
+        Ok(())
+    }
+
+    /// Checks a record that a replica appends. `own` says that it is a vote which the replica itself proposes.
+    pub(crate) fn appended(&mut self, node: usize, seq: AppendSeq, record: &Record, own: bool) -> Check {
+        let facts = &mut self.facts[node];
+        if let Record::Vote(vote) = record {
+            let is_next = vote.is_linked() || vote.position().is_next(&facts.held.0);
+            if !is_next && facts.held.0.ballot != Ballot::EMPTY {
+                let text = format!("node {node} logs {} behind {}", vote.position(), facts.held.0);
+                return Err(Violation::new("PROTO-18", text));
+            }
+            let acked = facts.acked;
+            let replaces = vote.is_linked() && vote.decree() < acked.decree && facts.held.0 == acked;
+            if replaces && vote.ballot() <= acked.ballot {
+                let text = format!(
+                    "node {node} replaces {acked}, which it has acknowledged, by {}",
+                    vote.position()
+                );
+                return Err(Violation::new("V7-12", text));
+            }
+            let value = value_of(vote);
+            facts.held = (vote.position(), value);
+            facts.values.insert((vote.decree(), vote.ballot()), value);
+            if own && !self.is_mixed_up {
+                self.settle_sole(node, vote.header().configuration)?;
+                self.history.proposed(vote)?;
+            }
+        }
+        if let Record::Decision(header) = record {
+            // The next vote begins a new configuration.
+            let facts = &mut self.facts[node];
+            facts.held = (Position::new(header.decree.next(), Ballot::EMPTY), 0);
+        }
+        self.facts[node].pending.push_back(Pending { seq, record: record.clone(), own });
+        Ok(())
+    }
+
+    /// Counts the pending votes of a sole legacy member as acknowledged. It waits for each write, so it may propose twice in a turn.
+    fn settle_sole(&mut self, node: usize, configuration: u32) -> Check {
+        if !self.models[node] || self.history.majority(configuration) > 1 {
+            return Ok(());
+        }
+        let own = self.facts[node].pending.iter().filter(|pending| pending.own);
+        let keys: Vec<Key> = own
+            .filter_map(|pending| match &pending.record {
+                Record::Vote(vote) => Some(Key::of(vote)),
+                Record::Prepare(_) | Record::Decision(_) => None,
+            })
+            .collect();
+        keys.into_iter().try_for_each(|key| self.acked(node, key))
+    }
+
+    /// Records that the appends up to `through` are on stable storage.
+    pub(crate) fn flushed(&mut self, node: usize, through: AppendSeq) -> Check {
+        while let Some(pending) = self.facts[node].pending.pop_front_if(|pending| pending.seq <= through) {
+            let facts = &mut self.facts[node];
+            facts.promised = facts.promised.max(pending.record.position().ballot);
+            if let Record::Vote(vote) = &pending.record {
+                facts.keep(vote);
+                if pending.own {
+                    self.acked(node, Key::of(vote))?;
+                }
+            }
+        }
+        self.check_entered(node)
+    }
+
+    /// Checks that a replica enters a configuration with the decided number of members [PROTO-141].
+    pub(crate) fn entered(&mut self, node: usize, number: u32, members: usize) -> Check {
+        self.facts[node].entered = Some((number, members));
+        self.check_entered(node)
+    }
+
+    /// Checks the entered configuration, for a legacy replica only after its appends: the real one waits for them within the turn.
+    fn check_entered(&mut self, node: usize) -> Check {
+        let facts = &mut self.facts[node];
+        let waits = self.models[node] && !facts.pending.is_empty();
+        match facts.entered.take_if(|_| !waits && !self.is_mixed_up) {
+            Some((number, members)) => self.history.entered(number, members),
+            None => Ok(()),
+        }
+    }
+
+    fn acked(&mut self, node: usize, key: Key) -> Check {
+        self.speaks_for(node, self.newest_durable(node))?;
+        if !self.is_mixed_up {
+            self.check_return(node, key.configuration)?;
+        }
+        let facts = &mut self.facts[node];
+        (facts.has_voted, facts.owed) = (true, Decree::ZERO);
+        let value = facts.values.get(&(key.decree, key.ballot)).copied();
+        let Some(value) = value else {
+            return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));
+        };
+        facts.acked = Position::new(key.decree, key.ballot);
+        facts.acked_in = key.configuration;
+        facts.acked_linked =
+            facts.linked.contains_key(&(key.decree, key.ballot)) || self.history.is_linked(&key);
+        facts.spoken = facts.spoken.max(key.ballot);
+        if self.is_mixed_up {
+            return Ok(());
+        }
+        self.history.acked(member(node), key, value)
+    }
+
+    /// Records the forwarded requests that a replica has given back as certainly not executed.
+    pub(crate) fn returned(&mut self, writes: &[(Write, Fate)]) {
+        self.busy += writes.iter().filter(|(_, fate)| *fate == Fate::Busy).count();
+        let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
+        self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
+    }
+
+    /// Checks a node's call to its application, in a restart or afterwards: each state must match the history [PROTO-12] [PROTO-24].
+    pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
+        if self.has_slips {
+            self.histories.called(node, call)?;
+        } else if let Some(inheritance) = &mut self.inheritance {
+            return inheritance.called(node, call);
+        }
+        if let Call::Answered(vote, _, Some(executed)) = call {
+            return self.population.executed(vote, executed);
+        }
+        if self.is_mixed_up {
+            return Ok(());
+        }
+        match call {
+            Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
+                self.history.executed(vote, *digest)
+            }
+            Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
+                let known = self.history.is_state_after(*decree, *digest);
+                known.map_err(|text| {
+                    Violation::new("PROTO-24", format!("node {node} has loaded a wrong state: {text}"))
+                })
+            }
+            Call::Answered(..)
+            | Call::Finished(..)
+            | Call::Notified(_)
+            | Call::Posted(..)
+            | Call::Stop(_) => Ok(()),
+        }
+    }
+
+    /// Checks a new checkpoint of a replica [PROTO-24].
+    pub(crate) fn checkpoint(
+        &self,
+        node: usize,
+        decree: Decree,
+        reader: &CheckpointReader,
+        digest: Option<[u64; 4]>,
+    ) -> Check {
+        let fail = |text: String| Err(Violation::new("PROTO-24", format!("node {node}: {text}")));
+        let header = reader.header();
+        let next = header.next_vote.position();
+        if header.executed != decree || !next.decree.follows(decree) {
+            return fail(format!("{decree}.codex holds {} and next vote {next}", header.executed));
+        }
+        if header.promised < next.ballot {
+            return fail(format!("{decree}.codex promises {} and holds {next}", header.promised));
+        }
+        if header.configuration.as_ref().is_some_and(|configuration| configuration.members.nodes.is_empty()) {
+            return fail(format!("{decree}.codex names no members"));
+        }
+        let Some(digest) = digest else { return fail(format!("the state in {decree}.codex is damaged")) };
+        if self.is_mixed_up {
+            return Ok(());
+        }
+        self.history.is_state_after(decree, digest).or_else(fail)
+    }
+
+    /// Checks that the vote after the saved state is durable at this replica when a save begins [XFER-34].
+    pub(crate) fn saving(&self, node: usize, next_vote: &Vote) -> Check {
+        let position = next_vote.position();
+        let durable = &self.facts[node].durable;
+        if position.ballot == Ballot::EMPTY || durable.contains(&(position.decree, position.ballot)) {
+            return Ok(());
+        }
+        Err(Violation::new("XFER-34", format!("node {node} saves with {position}, which is not durable")))
+    }
+
+    /// Records that a request with this token was submitted to a node.
+    pub(crate) fn issued(&mut self, node: usize, token: u64) {
+        self.facts[node].tokens.insert(token, self.answered);
+    }
+
+    /// Records that a client's request was executed in `decree`. Linearizability demands that this decree follows every decree that was
+    /// answered before the request was submitted.
+    pub(crate) fn ended_well(
+        &mut self,
+        node: usize,
+        token: u64,
+        request: Option<&[u8]>,
+        decree: Decree,
+    ) -> Check {
+        let before = self.end(node, token)?;
+        if decree <= before && !self.is_mixed_up {
+            let text =
+                format!("token {token} of node {node} is executed in {decree}, submitted after {before}");
+            return Err(Violation::new("linearizability", text));
+        }
+        self.answered = self.answered.max(decree);
+        let number = format!("request {token} ");
+        if request.map(payload_of).is_some_and(|request| {
+            request.starts_with(b"request ") && !request.starts_with(number.as_bytes())
+        }) {
+            return Err(Violation::new(
+                "DEC-12",
+                format!("token {token} of node {node} comes with another request"),
+            ));
+        }
+        self.acknowledged.extend(request.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    pub(crate) fn aborted(&mut self, node: usize, token: u64) -> Check {
+        self.aborted += 1;
+        self.end(node, token).map(|_| ())
+    }
+
+    fn end(&mut self, node: usize, token: u64) -> Result<Decree, Violation> {
+        if let Some(before) = self.facts[node].tokens.remove(&token) {
+            return Ok(before);
+        }
+        if self.models[node] {
+            // A legacy replica can abort a request, and still execute it when it wins again [HARD-331].
+            self.doubled += 1;
+            self.excuses.add(Excuse::LegacyBug, "DEC-12");
+            return Ok(Decree::ZERO);
+        }
+        Err(Violation::new("DEC-12", format!("token {token} of node {node} ends twice")))
+    }
+
+    /// Checks that a replica leaves no request open after an orderly stop [PROTO-168].
+    pub(crate) fn ended(&mut self, node: usize) -> Check {
+        let left = std::mem::take(&mut self.facts[node].tokens);
+        match left.first_key_value() {
+            None => Ok(()),
+            Some((token, _)) => Err(Violation::new(
+                "PROTO-168",
+                format!("node {node} ended without a word about token {token} and {} in all", left.len()),
+            )),
+        }
+    }
+
+    /// Checks a read of a replica's state after decree `executed`. Returns false if that state is older than `answered`, which the client
+    /// has already seen. Otherwise `answered` advances to it.
+    pub(crate) fn read(
+        &mut self,
+        node: usize,
+        executed: Decree,
+        digest: [u64; 4],
+    ) -> Result<bool, Violation> {
+        if self.is_mixed_up {
+            return self.histories.state_with(node, (executed, digest)).map(|_| true);
+        } else if executed < self.answered {
+            return Ok(false);
+        }
+        let told = self.history.is_state_after(executed, digest);
+        told.map_err(|text| Violation::new("PROTO-183", format!("a read at node {node}: {text}")))?;
+        self.answered = executed;
+        Ok(true)
+    }
+
+    /// Checks at the end of a run that the history has every acknowledged request, and no refused one.
+    pub(crate) fn finish(&self) -> Check {
+        let is_executed =
+            |request: &[u8]| self.history.contains_request(request) || self.histories.has_executed(request);
+        if let Some(request) = self.refused.iter().find(|request| is_executed(request)) {
+            return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));
+        }
+        if self.is_mixed_up {
+            return Ok(());
+        }
+        match self.acknowledged.iter().find(|request| !self.history.contains_request(request)) {
+            None => Ok(()),
+            Some(request) => Err(Violation::new("acknowledged requests", format!("{request:?} is lost"))),
+        }
+    }
+}

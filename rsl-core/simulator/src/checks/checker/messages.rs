@@ -1,0 +1,168 @@
+//! The rules for the messages that a replica sends.
+
+use super::{Check, Checker, Violation};
+use crate::checks::history::Key;
+use crate::plan::member;
+use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::types::{Ballot, Position};
+use rsl_core_protocol::wire::{Heartbeat, Message, Named, PrepareAccepted, StatusResponse, Vote};
+
+impl Checker {
+    /// Checks a message that a replica sends.
+    pub(crate) fn sent(&mut self, node: usize, message: &Message) -> Check {
+        if self.is_mixed_up {
+            return self.sent_by_acceptor(node, message);
+        }
+        match Named::from(message.clone()) {
+            Named::Chosen(header, chosen) | Named::Heartbeat(header, Heartbeat { chosen, .. }) => {
+                return self
+                    .history
+                    .said_chosen(Position::new(chosen, Ballot::new(header.ballot.id, member(node))));
+            }
+            Named::Unknown(_) => {
+                return Err(Violation::new("WIRE-62", format!("node {node} sends {message:?}")));
+            }
+            // These messages count towards no majority for a decree.
+            Named::VoteLearned(_)
+            | Named::HeartbeatResponse(..)
+            | Named::Forward(..)
+            | Named::ForwardPlaced(..)
+            | Named::ForwardRepeated(..)
+            | Named::ForwardRefused(..)
+            | Named::Summary(..)
+            | Named::MemberNote(..)
+            | Named::Reminder(..)
+            | Named::ForwardsEnded(..)
+            | Named::Successor(..)
+            | Named::ServiceReport(..)
+            | Named::ServiceAnswer(..)
+            | Named::Receipt(..) => return Ok(()),
+            _ => {}
+        }
+        if self.history.is_non_voting(member(node), message.header().configuration) {
+            let counts = matches!(
+                message,
+                Message::Vote(_)
+                    | Message::VoteAccepted(_)
+                    | Message::Prepare(_)
+                    | Message::PrepareAccepted(_)
+            );
+            let text = || format!("node {node} sends {:?}", message.kind());
+            // A member may be swapped back to legacy before its directory says that it is non-voting. The others must then ignore it.
+            let is_wrong = counts && !self.is_legacy(node);
+            return if is_wrong { Err(Violation::new("non-voting", text())) } else { Ok(()) };
+        }
+        match message {
+            Message::Vote(vote) => self.sent_vote(node, vote),
+            Message::Prepare(prepare) => {
+                let ballot = prepare.header.ballot;
+                if ballot.member != member(node) {
+                    return Err(Violation::new("PROTO-7", format!("node {node} prepares {ballot}")));
+                }
+                Ok(())
+            }
+            Message::VoteAccepted(header) => self.sent_vote_accepted(
+                node,
+                Key { configuration: header.configuration, decree: header.decree, ballot: header.ballot },
+            ),
+            Message::PrepareAccepted(promise) => self.sent_promise(node, promise),
+            Message::StatusResponse(response) => self.sent_status(node, response),
+            Message::NotAccepted(_)
+            | Message::StatusQuery(_)
+            | Message::FetchVotes(_)
+            | Message::FetchCheckpoint(_)
+            | Message::ReconfigurationDecision(_)
+            | Message::DefunctConfiguration(_)
+            | Message::Join(_)
+            | Message::JoinRequest(_)
+            | Message::Bootstrap(_) => Ok(()),
+        }
+    }
+
+    /// Checks the rules of a message that concern only its sender's own log, and so hold in any history.
+    fn sent_by_acceptor(&mut self, node: usize, message: &Message) -> Check {
+        match Named::from(message.clone()) {
+            Named::VoteAccepted(header) => self.sent_vote_accepted(
+                node,
+                Key { configuration: header.configuration, decree: header.decree, ballot: header.ballot },
+            ),
+            Named::PrepareAccepted(promise) => self.sent_promise(node, &promise),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a status response is true when it is sent.
+    fn sent_status(&self, node: usize, response: &StatusResponse) -> Check {
+        // A consistent read counts the answers of these roles.
+        if [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32).contains(&response.state)
+        {
+            self.speaks_for(node, response.header.decree)?;
+        }
+        // This special age claims that the newest vote is chosen [V7-29].
+        if response.last_received_ago == i64::MIN {
+            self.history.said_chosen(response.header.position())?;
+        }
+        Ok(())
+    }
+
+    fn sent_vote(&mut self, node: usize, vote: &Vote) -> Check {
+        let ballot = vote.ballot();
+        let facts = &self.facts[node];
+        if ballot.member != member(node) || vote.header().member != member(node) {
+            return Err(Violation::new("PROTO-7", format!("node {node} sends a vote under {ballot}")));
+        }
+        if facts.promised < ballot {
+            let text = format!("node {node} sends a vote under {ballot}, durable is {}", facts.promised);
+            return Err(Violation::new("PROTO-7", text));
+        }
+        self.population.proposed(vote);
+        self.history.proposed(vote)
+    }
+
+    fn sent_vote_accepted(&mut self, node: usize, key: Key) -> Check {
+        let facts = &self.facts[node];
+        if !facts.durable.contains(&(key.decree, key.ballot)) {
+            return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?}, not durable")));
+        }
+        if key.ballot < facts.spoken {
+            let text = format!("node {node} acknowledges {key:?} after a promise for {}", facts.spoken);
+            return Err(Violation::new("PROTO-17", text));
+        }
+        self.acked(node, key)
+    }
+
+    fn sent_promise(&mut self, node: usize, promise: &PrepareAccepted) -> Check {
+        let asked = promise.header.position();
+        let reported = promise.vote.position();
+        self.speaks_for(node, reported.decree)?;
+        let facts = &mut self.facts[node];
+        if asked.ballot < facts.spoken {
+            let text = format!("node {node} promises {} after {}", asked.ballot, facts.spoken);
+            return Err(Violation::new("PROTO-17", text));
+        }
+        if facts.promised < asked.ballot {
+            let text = format!("node {node} promises {}, durable is {}", asked.ballot, facts.promised);
+            return Err(Violation::new("PROTO-15", text));
+        }
+        // Linked votes are ordered by ballot first, and by decree second.
+        let is_linked = promise.vote.is_linked();
+        let are_linked = is_linked && facts.acked_linked;
+        let order = |position: Position| {
+            let (decree, ballot) = (position.decree, position.ballot);
+            if are_linked { (ballot, decree) } else { (Ballot::EMPTY, decree) }
+        };
+        if reported.decree > asked.decree && !is_linked {
+            return Err(Violation::new("PROTO-15", format!("node {node} holds {reported}, asked {asked}")));
+        }
+        let is_older = order(reported) < order(facts.acked)
+            || (reported.decree == facts.acked.decree && reported.ballot < facts.acked.ballot);
+        // Votes in flight may reach past the decree at which a later primary has ended their configuration.
+        let is_void = facts.acked_linked && facts.acked_in < promise.header.configuration;
+        if is_older && !is_void {
+            let text = format!("node {node} reports {reported}, it acknowledged {}", facts.acked);
+            return Err(Violation::new("PROTO-21", text));
+        }
+        facts.spoken = asked.ballot;
+        Ok(())
+    }
+}

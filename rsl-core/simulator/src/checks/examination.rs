@@ -1,0 +1,176 @@
+//! The examination: every healed member must be ready, report to the others, read, forward, and take over. Catching up is not enough.
+
+use std::time::Duration;
+
+use super::excuses::Excuse;
+use super::soundness::{nodes_of, voters_of};
+use crate::plan::{member, node_of};
+use crate::world::clients::Way;
+use crate::world::network::End;
+use crate::world::{Check, Phase, World};
+use rsl_core_protocol::engine::{Event as EngineEvent, Role};
+use rsl_core_protocol::types::{Decree, Instant};
+
+/// The longest time between two reports of an idle member with a slow clock, in microseconds.
+const MAX_REPORT_GAP_MICROS: u64 = 13_000_000;
+
+/// The task that one member has to complete, and its progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Examination {
+    node: usize,
+    task: Task,
+    /// When the task was set, and when it was last given to the member.
+    since: Instant,
+    given_at: Option<Instant>,
+    /// The last chosen decree when the task was set.
+    chosen: Decree,
+    /// The token of the last write that the member was given.
+    token: u64,
+    /// The fewest open requests that the member has had during the task.
+    backlog: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    BeReady,
+    /// The member tells every other member how far its log reaches.
+    Report,
+    Read,
+    /// The backlog of requests has to end first, because a forwarded request would be queued after it.
+    EndRequests,
+    Forward,
+    TakeOver,
+}
+
+impl World<'_> {
+    pub(crate) fn begin_examination(&mut self) {
+        // No examination with a liar: it need not work, and can keep others from working.
+        if self.misreport.is_some() {
+            self.excuse(Excuse::WrongValue, "liveness");
+            self.phase = Phase::Done;
+        } else {
+            self.set_task(0, Task::BeReady);
+        }
+    }
+
+    fn set_task(&mut self, node: usize, task: Task) {
+        let (since, chosen) = (self.now, self.checker.history.last_chosen());
+        let (given_at, token, backlog) = (None, 0, usize::MAX);
+        self.phase = Phase::Examination(Examination { node, task, since, given_at, chosen, token, backlog });
+    }
+
+    /// Whether the task applies to this node under the present primary. `None` while there is no primary.
+    fn has_task(&self, node: usize, task: Task) -> Option<bool> {
+        let primary = self.open().last()?.node;
+        let status = self.nodes[primary].process.as_ref()?.node.status();
+        let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
+        // Legacy primaries take no forwarded requests, and hand over to nobody.
+        let can_be_asked = !self.is_legacy(primary);
+        let applies = match task {
+            Task::BeReady | Task::Read => true,
+            Task::Report => status.version.has_primary_cookie(),
+            Task::EndRequests | Task::Forward => {
+                can_be_asked && self.can_forward(node) && status.version.has_primary_cookie()
+            }
+            Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
+        };
+        Some(applies && !is_excused && nodes_of(&status.state_members).contains(&node))
+    }
+
+    fn has_done(&self, examination: &Examination) -> bool {
+        let Some(process) = &self.nodes[examination.node].process else { return false };
+        match examination.task {
+            Task::BeReady => process.node.unready(process.clock.shows(self.now)).is_none(),
+            Task::Report => {
+                let peers = process.peers.iter().filter_map(|peer| node_of(peer.id));
+                let mut peers =
+                    peers.filter(|peer| !self.is_legacy(*peer) && self.nodes[*peer].process.is_some());
+                peers.all(|peer| {
+                    self.has_reported(
+                        examination.node,
+                        peer,
+                        Instant(self.now.0.saturating_sub(MAX_REPORT_GAP_MICROS)),
+                    )
+                })
+            }
+            Task::Read => {
+                examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
+            }
+            Task::EndRequests => {
+                // A forwarded request whose receipt was lost ends only with its own timeout, which may be very long.
+                let is_late = self.now.since(examination.since) > self.plan.patience() / 2;
+                let mut open = self.checker.open_requests(examination.node);
+                open.all(|token| is_late && process.forwarded.contains(token))
+            }
+            Task::Forward => self.checker.has_acknowledged(examination.token),
+            Task::TakeOver => process.node.role() == Role::Primary && process.state.request_queue.is_open(),
+        }
+    }
+
+    fn give_task(&mut self, end: End, examination: &mut Examination) -> Check {
+        match examination.task {
+            Task::BeReady | Task::Report | Task::EndRequests => {}
+            Task::Read => self.begin_read(end),
+            Task::Forward => {
+                let timeout = self.time_bound(0) / 3;
+                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { return Ok(()) };
+                examination.token = self.requests;
+                self.forward(end, request, timeout);
+            }
+            Task::TakeOver => self.give(end, EngineEvent::HandOver(member(end.node))),
+        }
+        examination.given_at = Some(self.now);
+        Ok(())
+    }
+
+    pub(crate) fn examine(&mut self, mut examination: Examination) -> Check {
+        let Examination { node, task, since, given_at, .. } = examination;
+        if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
+            // All members do one task before the next begins, because the election of a takeover would cure a member that is shut out.
+            match task {
+                _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
+                Task::BeReady => self.set_task(0, Task::Report),
+                Task::Report => self.set_task(0, Task::Read),
+                Task::Read => self.set_task(0, Task::EndRequests),
+                Task::EndRequests => self.set_task(0, Task::Forward),
+                Task::Forward => self.set_task(0, Task::TakeOver),
+                Task::TakeOver => self.begin_quiet(),
+            }
+            return Ok(());
+        }
+        // The clients may have submitted far more than the set can commit in any given time. So that backlog only has to shrink.
+        // The request for a digest, which readiness needs, is queued after the requests of all members.
+        let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
+        let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
+        let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
+        if (task == Task::EndRequests || awaits_digest) && backlog < examination.backlog {
+            self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
+            return Ok(());
+        }
+        // The time limit is tight where possible, because given enough time some lucky race admits almost any member.
+        // Deleted files are replaced only after the pause that follows a failed save [HARD-361].
+        let awaits_save = self.nodes[node].slips.has_deleted_files();
+        let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
+        let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
+        // Secondaries notice a dead connection between them only at the next report [V7-43].
+        let bound =
+            bound + Duration::from_micros(if task == Task::Report { MAX_REPORT_GAP_MICROS } else { 0 });
+        // After a start or a copy, readiness waits for a digest, which may be twenty digests away [V7-58].
+        let bound = bound + self.plan.durations.digest * if task == Task::BeReady { 20 } else { 0 };
+        // On a slow link, the requests that have piled up may make many long votes.
+        let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
+        let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);
+        if self.now.since(since) > bound {
+            return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
+        }
+        // The task is repeated, because a member that is saving cannot take over, and an election can abort a write.
+        let interval =
+            if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
+        let is_due = given_at.is_none_or(|at| self.now.since(at) > interval);
+        if let Some(end) = self.end(node).filter(|_| is_due) {
+            self.give_task(end, &mut examination)?;
+        }
+        self.phase = Phase::Examination(examination);
+        Ok(())
+    }
+}

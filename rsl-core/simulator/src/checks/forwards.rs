@@ -1,0 +1,111 @@
+//! The check that a forwarded request gets its answer while the primary stays the same [V7-39].
+//!
+//! A member owes that answer once the primary has told it the decree of the request, whether the member then
+//! receives that decree's vote or fetches it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::checker::Violation;
+use crate::world::network::End;
+use crate::world::{Check, World};
+use rsl_core_node::{Action, NodeEvent};
+use rsl_core_protocol::engine::Fate;
+use rsl_core_protocol::types::{Ballot, Decree};
+use rsl_core_protocol::wire::{Header, Kind, Named, Placement};
+
+/// What one process has forwarded in its present term.
+#[derive(Debug, Default)]
+pub(crate) struct Forwards {
+    /// The configuration and the promised ballot.
+    term: (u32, Ballot),
+    /// The requests of the batches without a place, by run and number.
+    unplaced: BTreeMap<(u64, u64), Vec<Bytes>>,
+    /// The requests with a place, until their decree is committed.
+    placed: BTreeMap<Decree, Vec<Bytes>>,
+}
+
+impl Forwards {
+    fn is_of_term(&self, header: &Header) -> bool {
+        header.configuration == self.term.0 && header.ballot.id == self.term.1.id
+    }
+
+    /// Whether the process knows the place of a request in a decree after this one.
+    #[cfg(test)]
+    pub(crate) fn has_place_after(&self, decree: Decree) -> bool {
+        self.placed.keys().any(|place| *place > decree)
+    }
+}
+
+/// The `ForwardPlaced` messages among the inputs of a turn.
+pub(crate) fn placements(inputs: &[NodeEvent]) -> Vec<(Header, Placement)> {
+    let mut found = Vec::new();
+    for input in inputs {
+        if let NodeEvent::Packet(_, message, _) = input
+            && message.kind() == Kind::ForwardPlaced
+            && let Named::ForwardPlaced(header, placement) = message.clone().into()
+        {
+            found.push((header, placement));
+        }
+    }
+    found
+}
+
+impl World<'_> {
+    /// Checks a turn in which a process has received these placements.
+    pub(crate) fn check_forwards(
+        &mut self,
+        end: End,
+        placements: Vec<(Header, Placement)>,
+        actions: &[Action],
+    ) -> Check {
+        let Some(process) = &mut self.nodes[end.node].process else { return Ok(()) };
+        let Some(engine) = process.node.engine() else { return Ok(()) };
+        let forwards = &mut process.forwards;
+        let term = (engine.reached().1, engine.promised());
+        if forwards.term != term {
+            *forwards = Forwards { term, ..Forwards::default() };
+        }
+        let mut owed = Vec::new();
+        while let Some(first) = forwards.placed.first_entry().filter(|first| *first.key() <= engine.passed())
+        {
+            owed.extend(first.remove());
+        }
+        for action in actions {
+            match action {
+                Action::Send(_, message) if message.kind() == Kind::Forward => {
+                    if let Named::Forward(header, batch) = message.clone().into()
+                        && forwards.is_of_term(&header)
+                    {
+                        forwards.unplaced.insert((batch.id.run, batch.id.number), batch.requests);
+                    }
+                }
+                Action::GiveBack(writes) => {
+                    for (write, fate) in writes {
+                        let is_in_time = write.until > process.clock.shows(self.now);
+                        if *fate == Fate::Unknown && is_in_time && owed.contains(&write.payload) {
+                            let text = format!(
+                                "node {} has no answer for token {} under an unchanged primary",
+                                end.node, write.token.0
+                            );
+                            return Err(Violation::new("V7-39", text));
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        for (header, Placement { decree, batches, .. }) in placements {
+            for (id, _) in batches {
+                if forwards.is_of_term(&header)
+                    && let Some(requests) = forwards.unplaced.remove(&(id.run, id.number))
+                    && decree > engine.passed()
+                {
+                    forwards.placed.entry(decree).or_default().extend(requests);
+                }
+            }
+        }
+        Ok(())
+    }
+}

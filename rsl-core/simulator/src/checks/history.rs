@@ -1,0 +1,433 @@
+//! What has been decided: the canonical history of a run [PROTO-11] [PROTO-12].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::checker::Violation;
+use crate::world::app::App;
+use crate::world::service::is_of_library;
+use rsl_core_protocol::types::{Ballot, Decree, MemberId, MemberSet, Position};
+use rsl_core_protocol::wire::{Link, Vote, checksum};
+
+/// A fingerprint of the value of a vote [PROTO-10].
+pub(crate) fn value_of(vote: &Vote) -> u64 {
+    let mut value = 0x5555_u64;
+    let mut mix = |part: u64| value = (value ^ part).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(23);
+    for request in vote.requests() {
+        mix(checksum(&request));
+        mix(request.len() as u64);
+    }
+    if let Some(members) = vote.reconfiguration() {
+        mix(1);
+        for node in &members.nodes {
+            mix(checksum(node.id.as_bytes()) ^ u64::from(!node.is_voting()));
+        }
+    }
+    value
+}
+
+/// Identifies a proposed vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) configuration: u32,
+    pub(crate) decree: Decree,
+    pub(crate) ballot: Ballot,
+}
+
+impl Key {
+    pub(crate) fn of(vote: &Vote) -> Key {
+        Key { configuration: vote.header().configuration, decree: vote.decree(), ballot: vote.ballot() }
+    }
+}
+
+/// A proposed vote.
+#[derive(Debug)]
+struct Proposal {
+    value: u64,
+    /// Fingerprint of all its bytes [PROTO-6].
+    bytes: u64,
+    /// The vote to which this one is linked. Choosing this vote chooses that one too [V7-14].
+    before: Option<Key>,
+    /// The members that the vote proposes. Once chosen, such a vote ends its configuration [PROTO-23].
+    reconfigures: Option<Arc<MemberSet>>,
+    acks: BTreeSet<MemberId>,
+    /// Acknowledgements of members that have lost their disk since.
+    forgotten: BTreeSet<MemberId>,
+    /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts acknowledgements any more.
+    abandoned: bool,
+}
+
+impl Proposal {
+    /// Whether a member has acknowledged the vote and not lost it since.
+    fn is_held_by(&self, member: MemberId) -> bool {
+        self.acks.contains(&member) && !self.forgotten.contains(&member)
+    }
+
+    /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they cannot complete a majority.
+    fn drop_forgotten(&mut self, majority: usize) {
+        if self.abandoned && self.acks.len() < majority {
+            self.acks.retain(|member| !self.forgotten.contains(member));
+        }
+    }
+}
+
+/// What is known of a decree.
+#[derive(Debug)]
+struct Chosen {
+    value: u64,
+    under: Key,
+}
+
+/// What a decree did to the state.
+#[derive(Debug, PartialEq, Eq)]
+struct Executed {
+    value: u64,
+    digest: [u64; 4],
+}
+
+/// The canonical history.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// Members of each configuration.
+    configurations: BTreeMap<u32, Arc<MemberSet>>,
+    proposals: BTreeMap<Key, Proposal>,
+    /// The proposals, indexed by the link with which a later vote refers to them.
+    links: BTreeMap<Link, Key>,
+    /// First and last decree proposed under each ballot.
+    ballots: BTreeMap<(u32, Ballot), (Decree, Decree)>,
+    chosen: BTreeMap<Decree, Chosen>,
+    executed: BTreeMap<Decree, Executed>,
+    /// In which decree each request was executed.
+    requests: BTreeMap<Vec<u8>, Decree>,
+    /// Decrees at which configurations end.
+    ends: BTreeMap<u32, Decree>,
+}
+
+impl History {
+    pub(crate) fn first_configuration(&mut self, number: u32, members: Arc<MemberSet>) {
+        self.configurations.insert(number, members);
+    }
+
+    /// The members of the newest configuration.
+    pub(crate) fn members(&self) -> Vec<MemberId> {
+        let newest = self.configurations.last_key_value();
+        newest.map_or_else(Vec::new, |(_, members)| members.nodes.iter().map(|node| node.id).collect())
+    }
+
+    /// The number, the first decree and the members of every configuration, oldest first.
+    pub(crate) fn configurations(&self) -> impl DoubleEndedIterator<Item = (u32, Decree, &MemberSet)> {
+        self.configurations.iter().map(|(number, members)| {
+            let first = self.ends.get(&(number - 1)).map_or(Decree(1), |end| end.next());
+            (*number, first, &**members)
+        })
+    }
+
+    /// The last chosen decree that a member has acknowledged.
+    pub(crate) fn last_chosen_with(&self, member: MemberId) -> Decree {
+        let has_helped = |chosen: &Chosen| self.proposals[&chosen.under].acks.contains(&member);
+        self.chosen
+            .iter()
+            .rev()
+            .find(|(_, chosen)| has_helped(chosen))
+            .map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    fn proposals_at(&self, Position { decree, ballot }: Position) -> impl Iterator<Item = &Proposal> {
+        self.configurations
+            .keys()
+            .filter_map(move |&configuration| self.proposals.get(&Key { configuration, decree, ballot }))
+    }
+
+    /// Whether the vote at this position is linked to the one before it.
+    pub(crate) fn is_linked_at(&self, position: Position) -> bool {
+        self.proposals_at(position).any(|proposal| proposal.before.is_some())
+    }
+
+    /// Whether the vote at this position changes the members.
+    pub(crate) fn is_change(&self, position: Position) -> bool {
+        self.proposals_at(position).any(|proposal| proposal.reconfigures.is_some())
+    }
+
+    /// Checks the claim that the vote at this position is chosen.
+    pub(crate) fn said_chosen(&self, position: Position) -> Result<(), Violation> {
+        let chosen = self.chosen.get(&position.decree).map(|chosen| chosen.value);
+        // Decree 0 counts as chosen from the start.
+        if position.decree == Decree::ZERO
+            || self.proposals_at(position).any(|proposal| Some(proposal.value) == chosen)
+        {
+            return Ok(());
+        }
+        Err(Violation::new("PROTO-19", format!("a message says that {position} is chosen, and it is not")))
+    }
+
+    /// Checks that a configuration which a replica enters was decided, with this number of members.
+    pub(crate) fn entered(&self, number: u32, members: usize) -> Result<(), Violation> {
+        match self.configurations.get(&number).map(|members| members.nodes.len()) {
+            Some(known) if known == members => Ok(()),
+            _ if number == 0 => Ok(()),
+            known => {
+                let text = format!("configuration {number} of {members} members, decided were {known:?}");
+                Err(Violation::new("PROTO-141", text))
+            }
+        }
+    }
+
+    pub(crate) fn last_chosen(&self) -> Decree {
+        self.chosen.last_key_value().map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    pub(crate) fn last_proposed(&self) -> Decree {
+        self.proposals.keys().map(|key| key.decree).max().unwrap_or_default()
+    }
+
+    pub(crate) fn last_executed(&self) -> Decree {
+        self.executed.last_key_value().map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Checks and records a vote that the owner of its ballot proposes, perhaps again.
+    pub(crate) fn proposed(&mut self, vote: &Vote) -> Result<(), Violation> {
+        let key = Key::of(vote);
+        let value = value_of(vote);
+        let bytes = checksum(vote.encoded());
+        // A sole member may replace a proposal that it had not logged before it ended, because nobody has seen that proposal.
+        let sole = self.majority(key.configuration) == 1;
+        if let Some(known) = self.proposals.get_mut(&key) {
+            if sole && known.abandoned && known.acks.is_empty() {
+                (known.value, known.bytes) = (value, bytes);
+                known.reconfigures = vote.reconfiguration().cloned();
+                known.abandoned = false;
+            }
+            if known.value != value || known.bytes != bytes {
+                return Err(Violation::new("PROTO-6", format!("two votes for {key:?}")));
+            }
+            return Ok(());
+        }
+        // With several votes in flight, a deposed primary may propose past the decree at which a later primary has ended the configuration.
+        let is_deposed =
+            |end| vote.is_linked() && self.chosen.get(end).is_some_and(|end| key.ballot < end.under.ballot);
+        if let Some(end) =
+            self.ends.get(&key.configuration).filter(|end| key.decree > **end && !is_deposed(*end))
+        {
+            return Err(Violation::new("PROTO-23", format!("{key:?} is behind the end at {end}")));
+        }
+        let previous = key.configuration.checked_sub(1).and_then(|number| self.ends.get(&number));
+        if let Some(end) = previous.filter(|end| key.decree <= **end) {
+            return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {end}")));
+        }
+        match self.ballots.get_mut(&(key.configuration, key.ballot)) {
+            None => {
+                self.ballots.insert((key.configuration, key.ballot), (key.decree, key.decree));
+            }
+            Some((_, last)) if key.decree.follows(*last) => {
+                let before = Key { decree: *last, ..key };
+                *last = key.decree;
+                if !vote.is_linked() && !self.is_chosen(&before) {
+                    return Err(Violation::new(
+                        "PROTO-5",
+                        format!("{key:?} is proposed before {before:?} is chosen"),
+                    ));
+                }
+            }
+            Some((first, last)) => {
+                return Err(Violation::new(
+                    "PROTO-20",
+                    format!("{key:?} is proposed after {first}..={last}"),
+                ));
+            }
+        }
+        let before = vote.link().filter(|_| vote.is_linked()).and_then(|link| self.links.get(&link).copied());
+        if vote.is_linked() && before.is_none_or(|before| !key.decree.follows(before.decree)) {
+            return Err(Violation::new("V7-12", format!("{key:?} is linked to {before:?}")));
+        }
+        self.links.insert(Link::to(vote), key);
+        let reconfigures = vote.reconfiguration().cloned();
+        let (acks, forgotten) = (BTreeSet::new(), BTreeSet::new());
+        let proposal = Proposal { value, bytes, before, reconfigures, acks, forgotten, abandoned: false };
+        self.proposals.insert(key, proposal);
+        Ok(())
+    }
+
+    /// Records that a replica has ended, which abandons the proposals that it had not logged.
+    pub(crate) fn ended(&mut self, owner: MemberId) {
+        let unlogged =
+            |key: &Key, proposal: &Proposal| key.ballot.member == owner && !proposal.acks.contains(&owner);
+        self.revise(|key, proposal| proposal.abandoned |= unlogged(key, proposal));
+    }
+
+    /// Records that a replica has lost its disk, and with it its proposals and acknowledgements.
+    pub(crate) fn forgotten(&mut self, member: MemberId) {
+        self.revise(|key, proposal| {
+            proposal.abandoned |= key.ballot.member == member;
+            if proposal.acks.contains(&member) {
+                proposal.forgotten.insert(member);
+            }
+        });
+    }
+
+    fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {
+        let configurations = &self.configurations;
+        for (key, proposal) in &mut self.proposals {
+            change(key, proposal);
+            if !proposal.forgotten.is_empty() {
+                proposal.drop_forgotten(majority_of(configurations.get(&key.configuration)));
+            }
+        }
+    }
+
+    /// Whether a vote is linked to the one before it.
+    pub(crate) fn is_linked(&self, key: &Key) -> bool {
+        self.proposals.get(key).is_some_and(|proposal| proposal.before.is_some())
+    }
+
+    /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may forget it.
+    pub(crate) fn is_void(&self, decree: Decree, ballot: Ballot) -> bool {
+        let mut ended = self.ends.iter().filter(|(_, end)| **end < decree);
+        ended.any(|(&configuration, _)| self.is_linked(&Key { configuration, decree, ballot }))
+    }
+
+    /// Whether the member is known to have no vote in this configuration.
+    pub(crate) fn is_non_voting(&self, member: MemberId, configuration: u32) -> bool {
+        self.configurations
+            .get(&configuration)
+            .and_then(|set| set.get(member))
+            .is_some_and(|node| !node.is_voting())
+    }
+
+    pub(crate) fn majority(&self, configuration: u32) -> usize {
+        majority_of(self.configurations.get(&configuration))
+    }
+
+    fn is_chosen(&self, key: &Key) -> bool {
+        let majority = self.majority(key.configuration);
+        self.proposals.get(key).is_some_and(|proposal| proposal.acks.len() >= majority)
+    }
+
+    /// Records that a member has acknowledged a vote, or that its proposer holds it durably. This also counts for the
+    /// linked votes of the same ballot. It does not count for those of earlier ballots, which a later primary may replace
+    /// although a majority holds them [V7-14].
+    pub(crate) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
+        let Some(proposal) = self.proposals.get(&key) else {
+            return Err(Violation::new("PROTO-16", format!("{member} acknowledges {key:?}, never proposed")));
+        };
+        if proposal.value != value {
+            let text = format!("{member} acknowledges another value than proposed for {key:?}");
+            return Err(Violation::new("PROTO-13", text));
+        }
+        let majority = self.majority(key.configuration);
+        let mut next = Some(key);
+        while let Some(at) = next.filter(|at| at.ballot == key.ballot)
+            && let Some(proposal) = self.proposals.get_mut(&at)
+            // Stop at a vote that the member has already acknowledged. Otherwise the cost is quadratic in the length of the window.
+            && (at == key || !proposal.is_held_by(member))
+        {
+            proposal.acks.insert(member);
+            proposal.forgotten.remove(&member);
+            next = proposal.before;
+            if proposal.acks.len() >= majority {
+                self.choose(at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it is linked.
+    fn choose(&mut self, key: Key) -> Result<(), Violation> {
+        let mut next = Some(key);
+        while let Some((&key, proposal)) = next.and_then(|key| self.proposals.get_key_value(&key)) {
+            if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
+                return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
+            }
+            if let Some(members) = &proposal.reconfigures {
+                self.ends.insert(key.configuration, key.decree);
+                self.configurations.insert(key.configuration + 1, Arc::clone(members));
+            }
+            match self.chosen.get(&key.decree) {
+                None => self.chosen.insert(key.decree, Chosen { value: proposal.value, under: key }),
+                Some(chosen) if chosen.value == proposal.value => break,
+                Some(Chosen { under, .. }) => {
+                    let text = format!(
+                        "two values are chosen for {}: under {under:?} and under {key:?}",
+                        key.decree
+                    );
+                    return Err(Violation::new("PROTO-11", text));
+                }
+            };
+            next = proposal.before;
+        }
+        Ok(())
+    }
+
+    /// Checks a decree that a replica has executed. `digest` is the replica's state after it.
+    pub(crate) fn executed(&mut self, vote: &Vote, digest: [u64; 4]) -> Result<(), Violation> {
+        let decree = vote.decree();
+        let value = value_of(vote);
+        match self.chosen.get(&decree) {
+            Some(chosen) if chosen.value == value => {}
+            Some(chosen) => {
+                let text = format!("decree {decree} is executed with another value than {:?}", chosen.under);
+                return Err(Violation::new("PROTO-12", text));
+            }
+            None => {
+                let text = format!("decree {decree} under {} is executed and not chosen", vote.ballot());
+                return Err(Violation::new("PROTO-19", text));
+            }
+        }
+        let now = Executed { value, digest };
+        match self.executed.get(&decree) {
+            None => {
+                let expected = self.last_executed();
+                if !decree.follows(expected) {
+                    let text = format!("decree {decree} is executed first after {expected}");
+                    return Err(Violation::new("PROTO-12", text));
+                }
+                self.executed.insert(decree, now);
+                // The library's own requests may occur twice, because no client makes their bytes unique.
+                for request in vote.requests().filter(|request| !is_of_library(request)) {
+                    if let Some(before) = self.requests.insert(request.to_vec(), decree) {
+                        let text = format!("a request of decree {before} is executed again in {decree}");
+                        return Err(Violation::new("DEC-12", text));
+                    }
+                }
+                Ok(())
+            }
+            Some(before) if *before == now => Ok(()),
+            Some(before) => {
+                let text = format!("decree {decree} gives the state {digest:?}, before {:?}", before.digest);
+                Err(Violation::new("PROTO-12", text))
+            }
+        }
+    }
+
+    /// The digest of the state after `decree`, if any replica has executed that decree.
+    pub(crate) fn state_after(&self, decree: Decree) -> Option<[u64; 4]> {
+        if decree == Decree::ZERO {
+            Some(App::default().digest())
+        } else {
+            Some(self.executed.get(&decree)?.digest)
+        }
+    }
+
+    /// Checks that `digest` is the state of the history after `decree`.
+    pub(crate) fn is_state_after(&self, decree: Decree, digest: [u64; 4]) -> Result<(), String> {
+        match self.state_after(decree) {
+            Some(known) if known == digest => Ok(()),
+            Some(known) => Err(format!("state after {decree}: {digest:?} instead of {known:?}")),
+            None => Err(format!("a state after {decree}, which nobody has executed")),
+        }
+    }
+
+    pub(crate) fn contains_request(&self, request: &[u8]) -> bool {
+        self.requests.contains_key(request)
+    }
+}
+
+fn majority_of(members: Option<&Arc<MemberSet>>) -> usize {
+    members.map_or(usize::MAX, |members| members.voters().count() / 2 + 1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! The identity of the set: all replicas of this library agree on one, even beside legacy replicas, and none of them is
+//! ever taken for a stranger [V7-26] [V7-27].
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::checker::Violation;
+use super::excuses::Excuse;
+use super::soundness::nodes_of;
+use crate::world::network::End;
+use crate::world::process::DIRECTORY;
+use crate::world::{Check, Event, Phase, World};
+use rsl_core_node::NodeEvent;
+use rsl_core_protocol::types::SetId;
+use rsl_core_storage::read_identity;
+
+/// The pause between two attempts to connect to a member that has announced itself.
+pub(crate) const REDIAL_INTERVAL: Duration = Duration::from_millis(200);
+
+impl World<'_> {
+    /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
+    pub(crate) fn note_identity_loss(&mut self) {
+        self.identity_is_lost |= !self.meets_every_majority(|node| self.knows_identity(node));
+    }
+
+    pub(crate) fn knows_identity(&self, node: usize) -> bool {
+        !self.is_legacy(node) && self.stored_identity(node).is_some()
+    }
+
+    fn stored_identity(&self, node: usize) -> Option<SetId> {
+        read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok()??.claim.settled
+    }
+
+    /// Connects a replica of this library to a peer, and retries until its greeting is sent.
+    pub(crate) fn greet(&mut self, end: End, node: usize) {
+        let calls = self.peer_at(end, node).is_some()
+            && self.process(end).is_some_and(|process| process.identity.is_some());
+        if calls && !self.connect(end, node) {
+            self.after(REDIAL_INTERVAL, Event::Greet(end, node));
+        }
+    }
+
+    /// Writes the identity file.
+    pub(crate) fn store_identity(&mut self, end: End) {
+        let Some(process) = self.process(end) else { return };
+        process.mailbox.push(NodeEvent::IdentityStored(process.files.write_identity()));
+        self.wake_soon(end);
+    }
+
+    /// Compares the identity that a node announces with that of the others.
+    pub(crate) fn check_identity(&mut self, node: usize, settled: Option<SetId>) -> Check {
+        let Some(set) = settled.filter(|_| !self.is_restored(node) && !self.is_mixed_up()) else {
+            return Ok(());
+        };
+        self.counts.settled += 1;
+        if *self.set_identity.get_or_insert(set) != set {
+            if !self.identity_is_lost {
+                return Err(Violation::new(
+                    "V7-26",
+                    format!("node {node} settles on another identity than others"),
+                ));
+            }
+            // The members now belong to different sets, which is beyond the fault model.
+            self.excuse(Excuse::NewIdentity, "V7-26");
+            self.phase = Phase::Done;
+        } else if self.identity_is_lost && !self.plan.models.contains(&true) {
+            let mut members =
+                self.checker.history.configurations().flat_map(|(.., members)| nodes_of(members));
+            self.identity_is_lost = members.any(|other| self.stored_identity(other) != Some(set));
+        }
+        Ok(())
+    }
+
+    /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is exempt.
+    pub(crate) fn check_identity_is_known(&self) -> Check {
+        if !self.is_mixed_up()
+            && self.checker.acknowledged() > 0
+            && self.set_identity.is_none()
+            && !self.plan.models.contains(&true)
+        {
+            return Err(Violation::new(
+                "V7-26",
+                "a request is acknowledged in a history without an identity",
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! The end of a run without faults: the library's own work must keep to its share under a light load, and must end in an idle set.
+
+use std::time::Duration;
+
+use super::checker::Violation;
+use crate::world::{Check, Phase, World};
+use rsl_core_protocol::types::Instant;
+
+/// Each part of the phase lasts at least this long, and for this many digests.
+const MIN_LENGTH: Duration = Duration::from_secs(20);
+const MIN_DIGESTS: u32 = 20;
+/// The number of requests under load.
+const REQUESTS: u32 = 20;
+/// SERVICES promises a digest every two seconds at most, and that they take a hundredth of the time. A clock may be a tenth fast.
+const DIGEST_INTERVAL: Duration = Duration::from_millis(1_800);
+const DIGEST_SHARE: u32 = 90;
+/// The digests that the time before the phase may still cause: one under way, one for the last commands, and one for a member that has
+/// left that out.
+const LATE_DIGESTS: u64 = 3;
+/// A digest takes a request and its record. An empty vote may follow each.
+const DECREES_PER_DIGEST: u64 = 4;
+/// The library's own requests can fill a shorter log than this, and so cause the next checkpoint.
+const MIN_QUIET_LOG: u64 = 16 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Quiet {
+    /// When the next request is due. `None` in the idle part.
+    request_at: Option<Instant>,
+    until: Instant,
+    before: Work,
+}
+
+/// What the set has done since the beginning of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Work {
+    digests: u64,
+    saves: u64,
+    /// Copies, starts and promotions.
+    changes: u64,
+    decrees: u64,
+}
+
+impl World<'_> {
+    pub(crate) fn begin_quiet(&mut self) {
+        if self.plan.service.has_digest {
+            self.begin_part(Some(self.now));
+        } else if self.can_rest() {
+            self.begin_part(None);
+        } else {
+            self.phase = Phase::Done;
+        }
+    }
+
+    /// Without fast fail-over, empty votes are the only heartbeats, so they never end. Checkpoints by time need them too.
+    fn can_rest(&self) -> bool {
+        let plan = &self.plan;
+        plan.all_have_fast_failover()
+            && !plan.models.contains(&true)
+            && plan.settings.max_checkpoint_interval.is_zero()
+    }
+
+    fn length_of_part(&self) -> Duration {
+        MIN_LENGTH.max(self.plan.durations.digest * MIN_DIGESTS)
+    }
+
+    fn begin_part(&mut self, request_at: Option<Instant>) {
+        let until = self.now + self.length_of_part();
+        self.phase = Phase::Quiet(Quiet { request_at, until, before: self.work_so_far() });
+    }
+
+    fn work_so_far(&self) -> Work {
+        let counts = &self.counts;
+        Work {
+            digests: counts.digests,
+            saves: counts.saves_begun,
+            changes: counts.copied + counts.starts + counts.promotions,
+            decrees: self.checker.history.last_chosen().0,
+        }
+    }
+
+    pub(crate) fn watch_quiet(&mut self, quiet: Quiet) -> Check {
+        if self.now >= quiet.until {
+            self.check_work(quiet)?;
+            if quiet.request_at.is_some() { self.begin_part(None) } else { self.phase = Phase::Done }
+        } else if quiet.request_at.is_some_and(|at| at <= self.now) {
+            self.submit_special(b"quiet", &[]);
+            let request_at = Some(self.now + self.length_of_part() / REQUESTS);
+            self.phase = Phase::Quiet(Quiet { request_at, ..quiet });
+        }
+        Ok(())
+    }
+
+    fn check_work(&self, Quiet { request_at, before, .. }: Quiet) -> Check {
+        let (now, length, settings) = (self.work_so_far(), self.length_of_part(), &self.plan.settings);
+        let members = self.nodes.iter().filter(|node| node.process.is_some()).count() as u64;
+        let (digests, saves) = (now.digests - before.digests, now.saves - before.saves);
+        let (changes, decrees) = (now.changes - before.changes, now.decrees - before.decrees);
+        let interval = DIGEST_INTERVAL.max(self.plan.durations.digest / 2 * DIGEST_SHARE);
+        let routine = request_at.map_or(0, |_| length.as_micros().div_ceil(interval.as_micros()));
+        // Each checkpoint needs a digest, and so does each member that has started.
+        let allowed = LATE_DIGESTS + u64::try_from(routine).unwrap_or(0) + saves + changes;
+        let must_rest = request_at.is_none() && self.can_rest();
+        let ends_saving = settings.max_log_len >= MIN_QUIET_LOG;
+        let excess = if digests > allowed * members {
+            format!("{members} members take {digests} digests beside {saves} checkpoints")
+        } else if must_rest && decrees > allowed * DECREES_PER_DIGEST {
+            format!("an idle set chooses {decrees} decrees beside {saves} checkpoints")
+        } else if must_rest && ends_saving && saves > members * (2 + changes) {
+            format!("{members} idle members save {saves} checkpoints")
+        } else {
+            return Ok(());
+        };
+        Err(Violation::new("quiet", format!("{excess} within {length:?}")))
+    }
+}

@@ -1,0 +1,28 @@
+//! The check that a replica remembers nothing longer than its owner lasts.
+
+use super::checker::Violation;
+use crate::world::network::End;
+use crate::world::{Check, World};
+use rsl_core_node::NodeEvent;
+use rsl_core_protocol::engine::ConnectionId;
+
+impl World<'_> {
+    pub(crate) fn end_connection(&mut self, end: End, connection: u64) {
+        if self.process(end).is_some_and(|process| process.connections.remove(&connection)) {
+            self.arrive(end, NodeEvent::ConnectionEnded(ConnectionId(connection)));
+        }
+    }
+
+    /// Runs after a turn, when the node has read its sockets. A table that only grows would need thousands of faults to fill, so the
+    /// first entry that stays behind is a violation [V7-27].
+    pub(crate) fn check_tables(&mut self, end: End) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        match process.node.known_connections().iter().find(|known| !process.connections.contains(&known.0)) {
+            Some(ConnectionId(closed)) => Err(Violation::new(
+                "limits",
+                format!("node {} remembers the closed connection {closed}", end.node),
+            )),
+            None => Ok(()),
+        }
+    }
+}

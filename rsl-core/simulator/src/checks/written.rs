@@ -1,0 +1,34 @@
+//! The least that a directory's `progress.dat` must show about the end of its log [HARD-398].
+
+use std::time::Duration;
+
+use rsl_core_protocol::types::{Decree, Instant};
+
+/// `progress.dat` must show a chosen decree after a log write that comes this much later, even with a slow clock.
+const PROGRESS_LAG: Duration = Duration::from_millis(300);
+
+/// The simulator's own record of what `progress.dat` must show. It has one entry for each turn of a voter whose records are durable: the
+/// time of the turn, and the last decree that the voter knew to be chosen.
+#[derive(Debug, Default)]
+pub(crate) struct Written(Vec<(Instant, Decree)>);
+
+impl Written {
+    pub(crate) fn push(&mut self, turn: (Instant, Decree)) {
+        self.0.push(turn);
+    }
+
+    /// Whether `progress.dat` must name the newest log.
+    pub(crate) const fn shows_log(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// The decree that `progress.dat` must show at least.
+    pub(crate) fn shows_decree(&self) -> Decree {
+        let Some((last, _)) = self.0.last() else { return Decree::ZERO };
+        self.0
+            .iter()
+            .rev()
+            .find(|(at, _)| *at + PROGRESS_LAG <= *last)
+            .map_or(Decree::ZERO, |(_, decree)| *decree)
+    }
+}

@@ -1,0 +1,593 @@
+//! The simulator's own records: what each directory has lost, who could know that, and so whether a row of "What nobody
+//! can detect" in `docs/GUARANTEES.md` applies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::histories::State;
+use super::second_set::SecondSet;
+use super::snapshots::Snapshot;
+use crate::checks::excuses::Excuse;
+use crate::faults::slips::record_of;
+use crate::plan::Plan;
+use crate::world::{Node, World};
+use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
+use rsl_core_protocol::wire::Vote;
+
+/// After this much contact a member knows how far another member's log reaches. The next constant is the time to store that.
+const TIME_TO_REPORT: Duration = Duration::from_secs(3);
+const TIME_TO_STORE_REPORT: Duration = Duration::from_secs(65);
+/// After this much contact an empty member knows that another member has a history.
+const TIME_TO_MEET_HISTORY: Duration = Duration::from_secs(1);
+
+/// The hosts that know that a member's log has advanced beyond a snapshot of its directory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Witnesses {
+    /// Since when the log has been two committed entries beyond the snapshot.
+    passed_at: Option<Instant>,
+    /// For each such host: since when it has known, and until when it was running.
+    known: BTreeMap<usize, (Instant, Instant)>,
+}
+
+/// What a directory lacks.
+#[derive(Clone, Debug)]
+pub(super) enum Loss {
+    /// The directory is new or wiped. The flag says that it has been in contact with a member that has a history.
+    Empty {
+        has_met_history: bool,
+    },
+    /// The directory is a snapshot from a time with these members.
+    Old {
+        members: Arc<MemberSet>,
+        witnesses: Witnesses,
+    },
+    /// The directory is the copy on which a twin runs: a second process with a member's id.
+    Copy,
+    Identity,
+}
+
+impl Loss {
+    pub(super) const EMPTY: Loss = Loss::Empty { has_met_history: false };
+}
+
+/// What the account knows of one machine.
+pub(crate) struct Seen {
+    /// The state and the last executed decree of the machine's latest process, and the last decree in its log.
+    pub(super) state: State,
+    pub(super) executed: Decree,
+    pub(super) accepted: Decree,
+    pub(super) configuration: Option<Configuration>,
+    /// What the directory has lost, and when.
+    pub(super) loss: Option<(Loss, Instant)>,
+    /// The directory has lost some of its files, or is a copy whose files may not fit each other.
+    pub(super) is_damaged: bool,
+    /// A state that the set has acknowledged since that loss. The loss is over once the member has that state and is ready.
+    awaits: Option<State>,
+    /// When the member first participated in an election since its last loss.
+    pub(super) worked_at: Option<Instant>,
+    pub(super) started_at: Instant,
+    /// The machines with which the directory has been in touch since its last loss.
+    met: BTreeSet<usize>,
+    /// The vote that is being executed has answered a client.
+    pub(super) has_answered: bool,
+}
+
+impl Seen {
+    pub(crate) fn new() -> Seen {
+        Seen {
+            state: State::default(),
+            executed: Decree::ZERO,
+            accepted: Decree::ZERO,
+            configuration: None,
+            loss: Some((Loss::EMPTY, Instant(0))),
+            is_damaged: false,
+            awaits: None,
+            worked_at: None,
+            started_at: Instant(0),
+            met: BTreeSet::new(),
+            has_answered: false,
+        }
+    }
+
+    pub(super) const fn position(&self) -> (State, Decree) {
+        (self.state, self.executed)
+    }
+}
+
+impl Node {
+    /// Whether something other than a slip may keep the directory from starting.
+    pub(super) fn has_damaged_directory(&self) -> bool {
+        self.seen.is_damaged || self.disk.has_been_harmed() || self.slips.has_deleted_files()
+    }
+}
+
+/// A history in which requests were acknowledged.
+#[derive(Clone, Copy)]
+pub(super) struct Branch {
+    /// The state after the last acknowledged request.
+    pub(super) tip: State,
+    pub(super) acknowledged_at: Instant,
+}
+
+pub(crate) struct Account {
+    /// The machine of a second process with a member's id.
+    pub(super) twin: Option<usize>,
+    pub(super) second_set: Option<SecondSet>,
+    pub(super) snapshots: BTreeMap<usize, Snapshot>,
+    /// Since when a machine has been in undisturbed contact with another one, to which it has connected.
+    pub(super) contacts: BTreeMap<(usize, usize), Instant>,
+    /// Some directory has lost something.
+    pub(super) has_loss: bool,
+    /// The first branch is the history of the set.
+    pub(super) branches: Vec<Branch>,
+    /// The newest configuration in which that history has grown: its members, number and first decree.
+    pub(crate) members: Arc<MemberSet>,
+    pub(super) number: u32,
+    pub(super) begins: Decree,
+    /// The hosts that had an entry of that configuration when the set last acknowledged a request.
+    pub(super) voters: Vec<usize>,
+    /// The configurations that primaries have proposed, with their numbers.
+    pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
+    /// The configurations that members have entered since the first slip, with their numbers.
+    pub(super) entered: Vec<(u32, Arc<MemberSet>)>,
+    /// The identities under which each set has acknowledged requests.
+    pub(super) identities: [Vec<SetId>; 2],
+    /// The hosts that have run with a wrong list of members, once for each such run.
+    pub(super) relisted: Vec<usize>,
+    /// The hosts whose start with a wrong list has died. A start records a longer list before it uses it [V7-54].
+    pub(super) died_with_list: Vec<usize>,
+    pub(super) is_restored: bool,
+    restored_at: Instant,
+    /// The hosts that became primary with the help of an old directory, although they lacked acknowledged requests.
+    pub(super) misled: BTreeSet<usize>,
+    /// The fault that has let a member serve another history.
+    pub(super) cause_of_fork: Option<Excuse>,
+    /// Empty members, or an only voter without its identity, have founded another set, and could not know better.
+    pub(super) is_refounded: bool,
+    /// A member has met a fork that was so short that it may not notice it.
+    pub(super) has_short_fork: bool,
+    /// A member has run on an old directory while too few members could know that it was old.
+    pub(super) was_blind: bool,
+    /// A wiped member has founded a set, and could not know better.
+    has_blind_founder: bool,
+    /// For each pair of hosts whose states have forked, since when they have been in contact.
+    pub(super) forked: BTreeMap<(usize, usize), Instant>,
+}
+
+impl Account {
+    pub(crate) fn is_twin(&self, host: usize) -> bool {
+        self.twin == Some(host)
+    }
+
+    /// The state after the last request that the set has acknowledged.
+    pub(crate) fn acknowledged_state(&self) -> State {
+        self.branches.first().map(|main| main.tip).unwrap_or_default()
+    }
+
+    pub(crate) fn new(plan: &Plan) -> Account {
+        Account {
+            twin: None,
+            second_set: None,
+            snapshots: BTreeMap::new(),
+            contacts: BTreeMap::new(),
+            has_loss: false,
+            branches: Vec::new(),
+            members: plan.members(),
+            number: 0,
+            begins: Decree::ZERO,
+            voters: Vec::new(),
+            proposed: Vec::new(),
+            entered: Vec::new(),
+            identities: Default::default(),
+            relisted: Vec::new(),
+            died_with_list: Vec::new(),
+            is_restored: false,
+            restored_at: Instant(0),
+            misled: BTreeSet::new(),
+            cause_of_fork: None,
+            is_refounded: false,
+            has_short_fork: false,
+            was_blind: false,
+            has_blind_founder: false,
+            forked: BTreeMap::new(),
+        }
+    }
+}
+
+impl World<'_> {
+    /// The hosts of the first set, with the twin.
+    pub(super) fn first_set(&self) -> impl Iterator<Item = usize> + use<> {
+        (0..self.plan.size()).chain(self.account.twin)
+    }
+
+    /// Reads how far the process of a machine has come.
+    pub(crate) fn update_seen(&mut self, host: usize) {
+        let Node { process: Some(process), seen, .. } = &mut self.nodes[host] else { return };
+        if self.plan.slips.is_some() {
+            seen.state = self.checker.histories.state_of(host);
+            (seen.executed, seen.accepted) = (process.state.progress.executed(), process.node.accepted());
+            seen.configuration = Some(process.state.configuration.lock().clone());
+        }
+    }
+
+    /// Records a vote that a member has appended, if it changes the members of the first set.
+    pub(crate) fn account_for_vote(&mut self, host: usize, vote: &Vote) {
+        if let Some(members) = vote.reconfiguration().filter(|_| self.network.addresses.set_of(host) == 0) {
+            let proposal = (vote.header().configuration + 1, Arc::clone(members));
+            if !self.account.proposed.contains(&proposal) {
+                self.account.proposed.push(proposal);
+            }
+        }
+    }
+
+    /// The process that the operator takes for the primary.
+    pub(crate) fn primary(&self) -> Option<usize> {
+        (0..self.plan.size()).find(|host| self.nodes[*host].admits_requests() && self.is_current(*host))
+    }
+
+    /// Whether a host has every acknowledged request of the set, and knows its members.
+    pub(super) fn is_current(&self, host: usize) -> bool {
+        let has_all = |main: &Branch| self.checker.histories.contains(self.nodes[host].seen.state, main.tip);
+        self.knows_members(host) && self.account.branches.first().is_some_and(has_all)
+    }
+
+    fn knows_members(&self, host: usize) -> bool {
+        let Account { number, members, .. } = &self.account;
+        let own = self.nodes[host].seen.configuration.as_ref();
+        own.is_some_and(|own| own.number > *number || (own.number == *number && own.members == *members))
+    }
+
+    /// Whether the state of a host is in the history of the set, however far behind.
+    pub(super) fn follows_set(&self, host: usize) -> bool {
+        self.account
+            .branches
+            .first()
+            .is_none_or(|main| self.checker.histories.fit(self.nodes[host].seen.state, main.tip))
+    }
+
+    fn all_witnesses(&mut self) -> impl Iterator<Item = &mut Witnesses> {
+        let returned = self.nodes.iter_mut().filter_map(|host| match &mut host.seen.loss {
+            Some((Loss::Old { witnesses, .. }, _)) => Some(witnesses),
+            Some((Loss::Empty { .. } | Loss::Copy | Loss::Identity, _)) | None => None,
+        });
+        self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(returned)
+    }
+
+    /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it was in no majority.
+    pub(crate) fn account_for_start(&mut self, host: usize) {
+        self.update_seen(host);
+        self.nodes[host].seen.started_at = self.now;
+        if self.has_other_list(host) {
+            self.account_for_list(host);
+        }
+        for witnesses in self.all_witnesses() {
+            witnesses.known.retain(|witness, (since, until)| {
+                *witness != host || until.since(*since) >= TIME_TO_STORE_REPORT
+            });
+        }
+    }
+
+    pub(crate) fn account_for_wipe(&mut self, host: usize) {
+        self.nodes[host].seen.is_damaged = false;
+        self.account_for_loss(host, Loss::EMPTY);
+    }
+
+    /// Records a loss of files that the rest of the directory shows.
+    pub(crate) fn account_for_damage(&mut self, host: usize) {
+        (self.nodes[host].seen.is_damaged, self.account.has_loss) = (true, true);
+    }
+
+    /// Records a loss that the directory does not show, and of which no other member is sure to know.
+    pub(crate) fn account_for_hidden_loss(&mut self, host: usize) {
+        let seen = &self.nodes[host].seen;
+        if let Some(own) =
+            seen.configuration.as_ref().filter(|_| !matches!(seen.loss, Some((Loss::Empty { .. }, _))))
+        {
+            let members = Arc::clone(&own.members);
+            self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
+        }
+    }
+
+    /// Records damage to a small file, which may have been the identity file.
+    pub(crate) fn account_for_small_file(&mut self, host: usize) {
+        if record_of(&self.nodes[host].disk).is_none() {
+            self.account_for_loss(host, Loss::Identity);
+        }
+    }
+
+    pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
+        self.account.has_loss = true;
+        let id = self.id_of(host);
+        self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
+        let known = &mut self.nodes[host];
+        // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its directory are then another set.
+        let is_alone = known
+            .seen
+            .configuration
+            .as_ref()
+            .is_some_and(|own| own.members.has_majority(|voter| voter == id));
+        self.account.is_refounded |= is_alone && matches!(loss, Loss::Identity);
+        (known.seen.awaits, known.seen.worked_at) = (None, None);
+        known.seen.met.clear();
+        if !matches!(loss, Loss::Identity) {
+            (known.seen.state, known.seen.executed, known.seen.accepted) =
+                (State::default(), Decree::ZERO, Decree::ZERO);
+            (known.seen.configuration, known.seen.loss) = (None, Some((loss, self.now)));
+        } else if let Some((Loss::Empty { has_met_history }, _)) = &mut known.seen.loss {
+            *has_met_history = false;
+        } else if let Some((Loss::Old { witnesses, .. }, _)) = &mut known.seen.loss {
+            // Without its identity file, the directory cannot be compared with what the others remember.
+            witnesses.known.clear();
+        } else {
+            known.seen.loss = Some((loss, self.now));
+        }
+    }
+
+    /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in any set that it meets later.
+    pub(crate) fn account_for_election(&mut self, host: usize) {
+        if self.nodes[host].seen.worked_at.is_none() {
+            self.nodes[host].seen.worked_at = Some(self.now);
+            let has_lost = matches!(self.nodes[host].seen.loss, Some((_, since)) if since > Instant(0));
+            self.account.has_blind_founder |= has_lost && self.could_found(host);
+        }
+    }
+
+    fn account_for_list(&mut self, host: usize) {
+        self.account.relisted.push(host);
+        self.nodes[host].seen.met.clear();
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
+            *has_met_history = false;
+        }
+    }
+
+    /// Records a restore of all machines. Requests after the snapshots may be lost, so the first history to acknowledge one is the set's.
+    pub(super) fn account_for_restore(&mut self) {
+        let account = &mut self.account;
+        (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
+        account.branches.clear();
+        account.restored_at = self.now;
+        self.operators.note_restore();
+        self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
+    }
+
+    /// Records what the members have learned from their contacts since the last call.
+    pub(super) fn keep_account(&mut self) {
+        let (now, mut snapshots) = (self.now, std::mem::take(&mut self.account.snapshots));
+        for snapshot in snapshots.values_mut() {
+            let (host, witnesses) = (snapshot.host, &mut snapshot.witnesses);
+            let (known, executed) = (&self.nodes[host], self.nodes[host].seen.executed);
+            // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that is.
+            let has_replaced_tail = snapshot
+                .tail
+                .zip(known.newest_ballot())
+                .is_some_and(|((committed, old), new)| new.id > old.id && executed.0 >= committed.0 + 2);
+            let has_passed =
+                (executed.0 >= snapshot.end.0 + 2 || has_replaced_tail) && known.seen.loss.is_none();
+            witnesses.passed_at = has_passed.then(|| witnesses.passed_at.unwrap_or(now));
+            if witnesses.passed_at.is_some_and(|at| now.since(at) >= TIME_TO_REPORT) {
+                let is_told = |other: &usize| {
+                    self.nodes[*other].seen.loss.is_none() && self.contact(host, *other) >= TIME_TO_REPORT
+                };
+                for other in (0..self.plan.size()).filter(is_told) {
+                    witnesses.known.entry(other).or_insert((now, now));
+                }
+            }
+        }
+        self.account.snapshots = snapshots;
+        let running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
+        for witnesses in self.all_witnesses() {
+            witnesses
+                .known
+                .iter_mut()
+                .filter(|(witness, _)| running[**witness])
+                .for_each(|(_, (_, until))| *until = now);
+        }
+        for host in self.first_set().filter(|host| running[*host]) {
+            self.account.was_blind |= self.could_go_unnoticed(host);
+            let has_won =
+                self.nodes[host].process.as_ref().is_some_and(|member| member.node.role() == Role::Primary);
+            if self.account.was_blind && has_won && !self.is_current(host) {
+                self.account.misled.insert(host);
+            }
+            let met: Vec<usize> = (0..self.plan.initial)
+                .filter(|other| self.contact(host, *other) >= TIME_TO_MEET_HISTORY)
+                .collect();
+            if host < self.plan.initial && !self.account.relisted.contains(&host) {
+                self.nodes[host]
+                    .seen
+                    .met
+                    .extend(met.into_iter().filter(|other| !self.account.relisted.contains(other)));
+            }
+            self.review_loss(host);
+        }
+        if self.account.is_restored {
+            self.note_short_forks();
+        }
+        self.end_excuses();
+    }
+
+    /// Ends the excuses for forks once every loss is over, and no machine or snapshot can bring a fork back.
+    fn end_excuses(&mut self) {
+        let is_over = |host: usize| {
+            let known = &self.nodes[host];
+            let is_spare = known.seen.accepted == Decree::ZERO && known.list.is_none() && !known.has_suffered;
+            let is_gone = self.account.is_twin(host) && !known.is_used;
+            is_spare
+                || is_gone
+                || (known.seen.loss.is_none() && !known.has_stopped() && self.is_current(host))
+        };
+        if self.account.snapshots.is_empty() && self.first_set().all(is_over) {
+            let account = &mut self.account;
+            account.branches.truncate(1);
+            account.misled.clear();
+            account.cause_of_fork = None;
+            account.is_refounded = false;
+            account.has_short_fork = false;
+            account.was_blind = false;
+            account.has_blind_founder = false;
+        }
+    }
+
+    fn review_loss(&mut self, host: usize) {
+        let Some((_, since)) = self.nodes[host].seen.loss else { return };
+        // The host must reach one fixed state, not the newest, because a secondary may always lag by one decree.
+        let news =
+            self.account.branches.first().filter(|main| main.acknowledged_at > since).map(|main| main.tip);
+        self.nodes[host].seen.awaits = self.nodes[host].seen.awaits.or(news);
+        let known = &self.nodes[host];
+        let has_news =
+            known.seen.awaits.is_some_and(|news| self.checker.histories.contains(known.seen.state, news));
+        let is_member = Some(host) != self.account.twin && self.account.members.contains(self.id_of(host));
+        if has_news
+            && is_member
+            && self.knows_members(host)
+            && self.follows_set(host)
+            && known.is_ready(self.now)
+        {
+            self.nodes[host].seen.loss = None;
+            return self.trace.note(self.now, &[50, host as u64], || {
+                format!("node {host} has all that was acknowledged, and is ready")
+            });
+        }
+        // Contact with a history does not count if the member has already founded a set.
+        let has_history = |other: &Node| {
+            let has_learned = known.seen.state != State::default()
+                && self.checker.histories.contains(other.seen.state, known.seen.state);
+            other.seen.loss.is_none() && (known.seen.accepted == Decree::ZERO || has_learned)
+        };
+        let is_in_time = |contact| {
+            contact >= TIME_TO_MEET_HISTORY
+                && known.seen.worked_at.is_none_or(|at| self.now.since(at) < contact)
+        };
+        let meets_history = self.first_set().any(|other| {
+            is_in_time(self.contact(host, other)) && self.is_intact(other) && has_history(&self.nodes[other])
+        });
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
+            *has_met_history |= meets_history;
+        }
+    }
+
+    /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree compares hashes only at sparse
+    /// decrees. It is sure to notice a fork only if the other's branch is longer than a quarter of its own.
+    fn note_short_forks(&mut self) {
+        for &(from, to) in self.account.contacts.keys() {
+            let (one, other) = (&self.nodes[from], &self.nodes[to]);
+            if !self.are_of_first_set(from, to) {
+                continue;
+            }
+            let (ahead, behind) =
+                if one.seen.executed > other.seen.executed { (one, other) } else { (other, one) };
+            let saved = ahead
+                .process
+                .as_ref()
+                .and_then(|member| member.files.current_checkpoint())
+                .unwrap_or_default();
+            let is_short = |first: Decree| {
+                saved > behind.seen.executed
+                    && (behind.seen.executed.0 - first.0) * 4 <= ahead.seen.executed.0 - first.0
+            };
+            self.account.has_short_fork |= self
+                .checker
+                .histories
+                .fork(ahead.seen.position(), behind.seen.position())
+                .is_some_and(is_short);
+        }
+    }
+
+    fn has_host(&self, id: MemberId, is_meant: impl Fn(&Node) -> bool) -> bool {
+        self.first_set().any(|host| self.id_of(host) == id && is_meant(&self.nodes[host]))
+    }
+
+    pub(super) fn are_of_first_set(&self, one: usize, other: usize) -> bool {
+        self.network.addresses.set_of(one) == 0 && self.network.addresses.set_of(other) == 0
+    }
+
+    /// Whether enough members of this host's configuration were empty and unaware of any history, so that they could found a set.
+    pub(super) fn could_found(&self, host: usize) -> bool {
+        let is_unaware =
+            |host: &Node| matches!(host.seen.loss, Some((Loss::Empty { has_met_history: false }, _)));
+        let Some(own) =
+            self.nodes[host].seen.configuration.as_ref().filter(|_| is_unaware(&self.nodes[host]))
+        else {
+            return false;
+        };
+        if self.plan.node.waits_for_all_founders {
+            own.members.voters().all(|node| self.has_host(node.id, is_unaware))
+        } else {
+            // A founder waits for each member with which it has been in touch, and one with a history then ends the founding.
+            let is_empty =
+                |other: &usize| matches!(self.nodes[*other].seen.loss, Some((Loss::Empty { .. }, _)));
+            own.members.has_majority(|id| {
+                self.has_host(id, |host| is_unaware(host) && host.seen.met.iter().all(is_empty))
+            })
+        }
+    }
+
+    /// Whether this host runs on an old or copied directory, and some majority has no member that knows it.
+    pub(super) fn could_go_unnoticed(&self, host: usize) -> bool {
+        let known = &self.nodes[host];
+        match &known.seen.loss {
+            Some((Loss::Old { members, witnesses, .. }, _)) => {
+                let is_unaware = |id| witnesses.known.keys().all(|witness| self.id_of(*witness) != id);
+                members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
+            }
+            // Only a sole voter's twin goes unnoticed, because any other member sees that the twin has the wrong address.
+            Some((Loss::Copy, _)) => known
+                .seen
+                .configuration
+                .as_ref()
+                .is_some_and(|own| own.members.has_majority(|id| id == self.id_of(host))),
+            Some((Loss::Empty { .. } | Loss::Identity, _)) | None => false,
+        }
+    }
+
+    /// The excuse of a host whose old or copied directory could go unnoticed.
+    pub(super) fn excuse_for_copy(&self, host: usize) -> Option<Excuse> {
+        let excuse = if self.account.is_twin(host) { Excuse::TwinOfOnlyVoter } else { Excuse::OldDirectory };
+        self.could_go_unnoticed(host).then_some(excuse)
+    }
+
+    /// The undetectable fault, if any, that excuses this host for serving another history.
+    pub(super) fn excuse_for_fork(&self, host: usize) -> Option<Excuse> {
+        let account = &self.account;
+        let has_voted = |host: usize| {
+            let known = &self.nodes[host];
+            let has_learned = known.seen.executed > account.begins && self.follows_set(host);
+            account.members.voters().any(|voter| voter.id == self.id_of(host))
+                && self.is_intact(host)
+                && (has_learned || account.voters.contains(&host))
+                && !matches!(known.seen.loss, Some((Loss::Empty { .. }, _)))
+        };
+        let is_put_back = |host: usize| {
+            self.nodes[host].seen.loss.as_ref().is_some_and(|(_, since)| *since > account.restored_at)
+                && self.could_go_unnoticed(host)
+        };
+        let own = self.nodes[host].seen.configuration.as_ref().map(|own| &own.members);
+        if account.cause_of_fork.is_some() {
+            account.cause_of_fork
+        } else if account.has_blind_founder || self.could_found(host) {
+            Some(Excuse::BlindFounders)
+        } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
+            // After a restore all directories are old. Only contact with a member that has the newer requests reveals a fork.
+            let has_met =
+                |other: usize| self.is_current(other) && self.contact(host, other) >= TIME_TO_REPORT;
+            let has_met = self.first_set().any(has_met)
+                || account.forked.iter().any(|((one, other), since)| {
+                    [*one, *other].contains(&host) && self.now.since(*since) >= TIME_TO_REPORT
+                });
+            if has_met {
+                account.has_short_fork.then_some(Excuse::ShortFork)
+            } else {
+                Some(Excuse::RestoredMachines)
+            }
+        } else if let Some(excuse) = self.first_set().find_map(|host| self.excuse_for_copy(host)) {
+            Some(excuse)
+        } else if !self.first_set().any(has_voted) {
+            Some(Excuse::BlindFounders)
+        } else {
+            None
+        }
+    }
+}

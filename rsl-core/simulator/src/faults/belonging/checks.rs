@@ -1,0 +1,193 @@
+//! Safety, judged by what clients and operators see: acknowledgements, states, identities and readiness.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::account::Branch;
+use super::histories::State;
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::world::machine::{Call, StateAt};
+use crate::world::network::End;
+use crate::world::{Check, Event, World};
+use rsl_core_protocol::types::{Decree, MemberSet};
+
+/// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
+const FORK_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this much contact, two members with different states must not both be ready.
+pub(super) const FORK_DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+impl World<'_> {
+    /// Checks a call of a running process to its application, which the tree of states has followed.
+    pub(crate) fn watch_call(&mut self, End { node: host, .. }: End, call: &Call) -> Check {
+        if self.plan.slips.is_none() {
+            return Ok(());
+        }
+        self.update_seen(host);
+        let has_answered = &mut self.nodes[host].seen.has_answered;
+        match call {
+            Call::Answered(_, cookies, _) => *has_answered = cookies.iter().any(|cookie| !cookie.is_none()),
+            Call::Finished(vote, state) if std::mem::take(has_answered) && state.is_some() => {
+                self.acknowledged(host, vote.decree())?;
+            }
+            _ => {}
+        }
+        self.check_set(host)
+    }
+
+    /// Checks and records that a host has answered requests of its clients in its present state.
+    fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
+        let (set, state, now) = (self.network.addresses.set_of(host), self.nodes[host].seen.state, self.now);
+        self.trace
+            .note(now, &[51, host as u64], || format!("node {host} acknowledges {state:?} at {decree}"));
+        let identity = self.nodes[host].set_identity();
+        if let Some(identity) =
+            identity.filter(|identity| !self.account.identities.iter().any(|known| known.contains(identity)))
+        {
+            self.account.identities[set].push(identity);
+        }
+        let Some(own) = self.nodes[host].seen.configuration.clone().filter(|_| set == 0) else {
+            return Ok(());
+        };
+        let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
+        let index = match self.account.branches.iter().position(fits) {
+            Some(index) => index,
+            None => self.begin_branch(host, decree)?,
+        };
+        let branch = &mut self.account.branches[index];
+        if self.checker.histories.contains(state, branch.tip) {
+            *branch = Branch { tip: state, acknowledged_at: now };
+        }
+        let is_new = own.number > self.account.number
+            && (own.number > 1 || own.members == self.account.members || self.account.is_restored);
+        if index == 0 && is_new {
+            self.account.is_refounded |= self.account.is_restored && self.could_found(host);
+            self.enter(own.number, own.initial_decree, &own.members);
+        }
+        if index == 0 {
+            let has_voted = |host: &usize| self.nodes[*host].seen.accepted > self.account.begins;
+            self.account.voters = self.first_set().filter(has_voted).collect();
+        }
+        if index == 0 && (Some(host) == self.account.twin || own.members != self.account.members) {
+            // A twin or a host with another list has acknowledged first, so the fork will show at a member that has lost nothing.
+            self.account.is_refounded |= self.could_found(host);
+            let cause =
+                if self.could_found(host) { Some(Excuse::BlindFounders) } else { self.excuse_for_copy(host) };
+            self.account.cause_of_fork = self.account.cause_of_fork.or(cause);
+        }
+        self.check_own_history(host, index)
+    }
+
+    /// Records that the set serves with a new configuration. The operator stops most of the removed members.
+    fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
+        let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
+        (self.account.number, self.account.begins) = (number, begins);
+        for host in 0..self.plan.size() {
+            let id = self.id_of(host);
+            if earlier.contains(id)
+                && !members.contains(id)
+                && !self.account.is_restored
+                && self.is_mixed_up()
+                && self.rng.chance(700)
+            {
+                self.after(Duration::ZERO, Event::Retire(host));
+            }
+        }
+    }
+
+    /// Records a new history with acknowledged requests. Any but the first is a violation, unless an undetectable fault excuses it.
+    fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
+        if let Some(main) = self.account.branches.first() {
+            let has_main =
+                |other: &usize| self.checker.histories.contains(self.nodes[*other].seen.state, main.tip);
+            let rival = self.first_set().filter(has_main).find(|other| self.nodes[*other].admits_requests());
+            let text =
+                format!("node {host} acknowledges {decree} in a history that lacks acknowledged requests");
+            let violation = match rival {
+                Some(rival) => Violation::new("two histories", format!("{text}, while node {rival} serves")),
+                None if self.account.is_restored => Violation::new("stale leader", text),
+                None => Violation::new("lost request", text),
+            };
+            let excuse = self.excuse_for_fork(host);
+            self.forgive(violation, excuse.as_slice())?;
+            self.account.is_refounded |= self.could_found(host);
+            self.account.cause_of_fork = excuse;
+        }
+        self.account.branches.push(Branch { tip: self.nodes[host].seen.state, acknowledged_at: self.now });
+        Ok(self.account.branches.len() - 1)
+    }
+
+    /// Checks that a consistent read sees `floor`, which the first set had acknowledged when the read began.
+    pub(crate) fn check_read_after_slip(&mut self, host: usize, view: StateAt, floor: State) -> Check {
+        let state = self.checker.histories.state_with(host, view)?;
+        if self.network.addresses.set_of(host) > 0 || self.checker.histories.contains(state, floor) {
+            return Ok(());
+        }
+        let text = format!("a read at node {host} sees {state:?}, when {floor:?} was acknowledged");
+        self.forgive(Violation::new("consistent reads", text), self.excuse_for_fork(host).as_slice())
+    }
+
+    /// Checks that two histories do not both continue once their members are in contact.
+    fn check_own_history(&mut self, host: usize, index: usize) -> Check {
+        let lately = self.plan.load * 4;
+        let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
+        for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
+            let has_reached = |other: &usize| {
+                let is_long = |since: Option<&_>| {
+                    since.is_some_and(|since| self.now.since(*since) >= FORK_STOP_TIMEOUT)
+                };
+                self.nodes[*other].admits_requests()
+                    && self.checker.histories.contains(self.nodes[*other].seen.state, branch.tip)
+                    && is_long(self.account.contacts.get(&(*other, host)))
+                    && is_long(self.account.forked.get(&(host.min(*other), host.max(*other))))
+            };
+            if let Some(other) = self.first_set().find(has_reached) {
+                let text = format!(
+                    "node {host} acknowledges a history of its own, though node {other} serves and has reached it"
+                );
+                let excuse = self.account.has_short_fork.then_some(Excuse::ShortFork);
+                return self.forgive(Violation::new("own history", text), excuse.as_slice());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether two hosts belong to different sets, because one was founded in a way that nobody could prevent.
+    fn are_two_sets(&self, one: usize, other: usize) -> bool {
+        let set = |host: usize| self.nodes[host].set_identity();
+        set(one) != set(other)
+            && (self.account.is_refounded || self.could_found(one) || self.could_found(other))
+    }
+
+    pub(super) fn compare_members(&mut self) -> Check {
+        let earlier = std::mem::take(&mut self.account.forked);
+        for &(from, to) in self.account.contacts.keys() {
+            let pair @ (one, other) = (from.min(to), from.max(to));
+            let hosts = [&self.nodes[one], &self.nodes[other]];
+            let fork = self.checker.histories.fork(hosts[0].seen.position(), hosts[1].seen.position());
+            let Some(decree) = fork else { continue };
+            if !self.are_of_first_set(one, other) {
+                continue;
+            }
+            let are_ready = || hosts.iter().all(|host| host.is_ready(self.now));
+            if self.are_two_sets(one, other) {
+                if are_ready() {
+                    self.checker.excuses.add(Excuse::BlindFounders, "ready and different");
+                }
+                continue;
+            }
+            let since = earlier.get(&pair).copied().unwrap_or(self.now);
+            self.account.forked.insert(pair, since);
+            if self.now.since(since) >= FORK_DETECTION_TIMEOUT && are_ready() {
+                if !self.account.has_short_fork {
+                    let text =
+                        format!("nodes {one} and {other} are ready, with different states since {decree}");
+                    return Err(Violation::new("ready and different", text));
+                }
+                self.checker.excuses.add(Excuse::ShortFork, "ready and different");
+                self.account.cause_of_fork.get_or_insert(Excuse::ShortFork);
+            }
+        }
+        Ok(())
+    }
+}

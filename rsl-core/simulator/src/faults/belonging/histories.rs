@@ -1,0 +1,159 @@
+//! The tree of all states that any process has had. The count and the chained hash of its requests identify a state.
+
+use std::collections::BTreeMap;
+
+use crate::checks::checker::Violation;
+use crate::world::Check;
+use crate::world::machine::{Call, StateAt};
+use crate::world::service::{is_of_library, payload_of};
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::{Vote, checksum};
+
+/// How the requests of the clients of a second set begin.
+pub(crate) const SECOND_SET_REQUEST: &str = "second ";
+
+/// A place in the tree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct State(usize);
+
+#[derive(Debug)]
+struct Entry {
+    before: State,
+    depth: usize,
+    /// The decree that has led to this state.
+    decree: Decree,
+    /// Whether the state includes requests from clients of the first set, and of the second.
+    sets: [bool; 2],
+}
+
+#[derive(Debug)]
+pub(crate) struct Histories {
+    /// The first entry is the empty state.
+    entries: Vec<Entry>,
+    by_digest: BTreeMap<[u64; 2], State>,
+    /// The state of the latest process of each machine.
+    present: BTreeMap<usize, State>,
+    /// The states that each request has led to, by its checksum. Only forks give it more than one.
+    results: BTreeMap<u64, Vec<State>>,
+}
+
+impl Histories {
+    pub(crate) fn new() -> Histories {
+        let empty = Entry { before: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
+        Histories {
+            entries: vec![empty],
+            by_digest: BTreeMap::new(),
+            present: BTreeMap::new(),
+            results: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn state_of(&self, node: usize) -> State {
+        self.present.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Records that a process begins, with the state that its store has.
+    pub(crate) fn begin(&mut self, node: usize, stored: Option<StateAt>) {
+        self.present.insert(node, stored.and_then(|(_, digest)| self.find(digest)).unwrap_or_default());
+    }
+
+    /// Follows a process's call to its application.
+    pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
+        let state = match call {
+            Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
+                let is_of = |client: &str| {
+                    let begins = |request: &[u8]| request.starts_with(client.as_bytes());
+                    vote.request_slices().any(|request| begins(request) || begins(payload_of(request)))
+                };
+                let known = self.entries.len();
+                let state = self.after(
+                    self.state_of(node),
+                    *decree,
+                    *digest,
+                    ["request ", SECOND_SET_REQUEST].map(is_of),
+                );
+                if state.0 == known {
+                    self.add_requests(vote, state)?;
+                }
+                state
+            }
+            Call::Loaded(state) | Call::Finished(_, Some(state)) => self.state_with(node, *state)?,
+            _ => return Ok(()),
+        };
+        self.present.insert(node, state);
+        Ok(())
+    }
+
+    /// Checks that the requests which have led to a new state are not in its history already [DEC-12].
+    fn add_requests(&mut self, vote: &Vote, state: State) -> Check {
+        for request in vote.request_slices().filter(|request| !is_of_library(request)) {
+            let key = checksum(request);
+            if self.results.get(&key).into_iter().flatten().any(|earlier| self.contains(state, *earlier)) {
+                return Err(Violation::new(
+                    "DEC-12",
+                    format!("a request is executed again in {}", vote.decree()),
+                ));
+            }
+            self.results.entry(key).or_default().push(state);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_executed(&self, request: &[u8]) -> bool {
+        self.results.contains_key(&checksum(request))
+    }
+
+    /// Finds the state that a node has loaded, or shows to a reader.
+    pub(crate) fn state_with(&self, node: usize, (decree, digest): StateAt) -> Result<State, Violation> {
+        let text = || format!("node {node} has a state of {decree} that nobody had");
+        self.find(digest).ok_or_else(|| Violation::new("unknown state", text()))
+    }
+
+    fn find(&self, [count, hash, ..]: [u64; 4]) -> Option<State> {
+        if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
+    }
+
+    /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had requests in the decree.
+    fn after(&mut self, before: State, decree: Decree, digest: [u64; 4], sets: [bool; 2]) -> State {
+        self.find(digest).unwrap_or_else(|| {
+            let (earlier, state) = (&self.entries[before.0], State(self.entries.len()));
+            let sets = [0, 1].map(|set| sets[set] || earlier.sets[set]);
+            self.entries.push(Entry { before, depth: earlier.depth + 1, decree, sets });
+            self.by_digest.insert([digest[0], digest[1]], state);
+            state
+        })
+    }
+
+    pub(super) fn has_requests_of(&self, state: State, set: usize) -> bool {
+        self.entries[state.0].sets[set]
+    }
+
+    /// Whether `state` has all requests of `earlier`.
+    pub(super) fn contains(&self, mut state: State, earlier: State) -> bool {
+        while self.entries[state.0].depth > self.entries[earlier.0].depth {
+            state = self.entries[state.0].before;
+        }
+        state == earlier
+    }
+
+    /// Whether one of the states has all requests of the other.
+    pub(super) fn fit(&self, one: State, other: State) -> bool {
+        self.contains(one, other) || self.contains(other, one)
+    }
+
+    /// The first decree after which two processes had different states. Each argument is a state and the last executed decree.
+    pub(super) fn fork(
+        &self,
+        (mut one, end): (State, Decree),
+        (mut other, other_end): (State, Decree),
+    ) -> Option<Decree> {
+        let mut first = Decree(u64::MAX);
+        while one != other {
+            let deeper =
+                if self.entries[one.0].depth > self.entries[other.0].depth { &mut one } else { &mut other };
+            first = first.min(self.entries[deeper.0].decree);
+            *deeper = self.entries[deeper.0].before;
+        }
+        (first <= end.min(other_end)).then_some(first)
+    }
+}

@@ -1,0 +1,167 @@
+//! A second set, which begins in a network of its own, and then takes over addresses of the first.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::checks::soundness::nodes_of;
+use crate::plan::{Fault, Step, member, node};
+use crate::world::process::Process;
+use crate::world::{Check, Event, Phase, World};
+use rsl_core_node::{Change, Cookie};
+use rsl_core_protocol::types::{MemberSet, Node};
+
+/// A member with a list waits five election delays for that list before it follows a stranger's invitation, on a clock that may be fast.
+const MIN_DELAYS_FOR_LIST: u32 = 4;
+/// After this much contact a listed member has answered.
+const TIME_TO_ANSWER: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(super) struct SecondSet {
+    /// The machine of its first member. The others follow.
+    first: usize,
+    /// The machines of the first set whose addresses its first members have.
+    victims: Vec<usize>,
+    has_same_ids: bool,
+    /// It has changed its configuration, so it sends invitations.
+    invites: bool,
+}
+
+impl World<'_> {
+    pub(super) fn found_second_set(&mut self, size: usize, has_same_ids: bool, victims: &[usize]) -> bool {
+        if self.account.second_set.is_some() {
+            return false;
+        }
+        let stranger = |place: u8| {
+            let victim = victims.get(usize::from(place)).copied();
+            let number = victim.unwrap_or((victims[0] + usize::from(place)) % self.plan.initial.max(size));
+            let id = member(if has_same_ids { number } else { number + 20 });
+            let ip = victim.map_or(Ipv4Addr::new(10, 0, 1, place), |victim| node(victim).ip);
+            Node { id, ip, ..node(0) }
+        };
+        let nodes = (0..).take(size).map(stranger).collect();
+        let list = Arc::new(MemberSet { nodes, cookie: self.plan.members().cookie.clone() });
+        self.account.second_set = Some(SecondSet {
+            first: self.nodes.len(),
+            victims: victims.to_vec(),
+            has_same_ids,
+            invites: false,
+        });
+        for place in &list.nodes {
+            let host = self.add_machine(place.clone(), 1, Some(Arc::clone(&list)));
+            let boots = self.rng.millis(0, 1_500);
+            self.after(boots, Event::Start(host));
+        }
+        true
+    }
+
+    pub(super) fn change_second_set(&mut self) -> bool {
+        let leads =
+            |host: &usize| self.network.addresses.set_of(*host) == 1 && self.nodes[*host].admits_requests();
+        let Some(end) = (0..self.nodes.len()).find(leads).and_then(|host| self.end(host)) else {
+            return false;
+        };
+        self.wake_soon(end);
+        self.account.second_set.iter_mut().for_each(|second| second.invites = true);
+        let Some(Process { node, state, last_change, .. }) = self.process(end) else { return false };
+        let present = state.configuration.lock().clone();
+        let members = MemberSet::clone(&present.members);
+        Change::new(state, (present.number, present.members), members, rsl_core_node::Check::Nothing)
+            .is_ok_and(|change| {
+                change.submit(state, last_change, Cookie::NONE, || Some(node.status())).is_ok()
+            })
+    }
+
+    pub(super) fn take_over(&mut self) -> bool {
+        // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
+        let have_served = self.account.identities.iter().all(|known| !known.is_empty());
+        let can_happen = have_served && !self.network.addresses.is_joined;
+        let Some(second) = self.account.second_set.clone().filter(|_| can_happen) else { return false };
+        second.victims.iter().for_each(|victim| _ = self.stop_machine(*victim));
+        self.network.addresses.is_joined = true;
+        (second.first..).take(second.victims.len()).for_each(|host| self.announce_start(host));
+        true
+    }
+
+    pub(super) fn give_back(&mut self) -> Result<bool, Violation> {
+        let Some(second) = self.account.second_set.clone().filter(|_| self.network.addresses.is_joined)
+        else {
+            return Ok(false);
+        };
+        for (host, victim) in (second.first..).zip(second.victims) {
+            self.retire(host);
+            self.start_machine(victim)?;
+        }
+        Ok(true)
+    }
+
+    /// At the healing, a second set that still has its victims' addresses keeps them, and the first set has to serve without those members.
+    /// Any other second set stops.
+    pub(super) fn settle_second_set(&mut self) {
+        let Some(second) = self.account.second_set.clone() else { return };
+        let ends = if self.network.addresses.is_joined && self.nodes[second.first].is_used {
+            second.victims
+        } else {
+            (second.first..self.nodes.len())
+                .filter(|host| self.network.addresses.set_of(*host) == 1)
+                .collect()
+        };
+        ends.into_iter().for_each(|host| _ = self.retire(host));
+    }
+
+    /// Whether a second set connects to this machine's address. Without a list, the member could not know which set is its own.
+    pub(crate) fn is_contested(&self, host: usize) -> bool {
+        let has_victim = |(_, fault): &(_, Fault)| matches!(fault, Fault::Step(Step::SecondSet { victims, .. }) if victims.contains(&host));
+        !self.is_healed() && self.plan.faults.iter().any(has_victim)
+    }
+
+    /// Whether a member that has lost its identity could not tell the second set from its own.
+    fn may_be_misled(&self, host: usize) -> bool {
+        let known = &self.nodes[host];
+        let Some(second) = self
+            .account
+            .second_set
+            .as_ref()
+            .filter(|second| second.has_same_ids && known.seen.loss.is_some())
+        else {
+            return false;
+        };
+        // In a set of two, it has nobody to ask but the stranger at the address of its peer.
+        let has_one_peer = known.seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
+        // An invitation counts if no listed member claims the member in time.
+        let should_wait =
+            self.now.since(known.seen.started_at) < self.plan.quickest_delay() * MIN_DELAYS_FOR_LIST;
+        let could_claim = |other: usize| {
+            other != host
+                && self.nodes[other].seen.loss.is_none()
+                && self.account.members.contains(member(other))
+                && (should_wait || self.contact(host, other) >= TIME_TO_ANSWER)
+        };
+        let is_claimed = self.account.members.contains(member(host))
+            && known.list.iter().flat_map(|list| nodes_of(list)).any(could_claim);
+        has_one_peer || (second.invites && second.victims.contains(&host) && !is_claimed)
+    }
+
+    /// Checks that a member has neither requests nor the identity of the other set.
+    pub(crate) fn check_set(&mut self, host: usize) -> Check {
+        let (known, other) = (&self.nodes[host], 1 - self.network.addresses.set_of(host));
+        let has_identity =
+            known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
+        if has_identity && self.may_be_misled(host) {
+            self.excuse(Excuse::OtherSet, "foreign identity");
+            self.phase = Phase::Done;
+            Ok(())
+        } else if self.checker.histories.has_requests_of(known.seen.state, other) {
+            Err(Violation::new("foreign data", format!("node {host} has applied requests of the other set")))
+        } else if has_identity {
+            Err(Violation::new(
+                "foreign identity",
+                format!("node {host} has taken the identity of the other set"),
+            ))
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Performs the operator's steps. A step that cannot apply, such as a change without a primary, is skipped and counted.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::account::Loss;
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::checks::soundness::{Soundness, nodes_of};
+use crate::checks::written::Written;
+use crate::plan::{Step, member, member_set, node};
+use crate::world::app::SAVE;
+use crate::world::disk::{Crash, SimDisk};
+use crate::world::{Check, Event, World};
+use rsl_core_protocol::format::IDENTITY_FILE;
+use rsl_core_protocol::types::{Decree, MemberSet, Node};
+use rsl_core_protocol::wire::admin::Edit;
+
+/// Before its first checkpoint a directory does not name its members.
+fn names_its_members(disk: &SimDisk) -> bool {
+    disk.paths().iter().any(|path| path.extension().is_some_and(|kind| kind == "codex"))
+}
+
+impl World<'_> {
+    pub(crate) fn take_step(&mut self, step: &Step) -> Check {
+        if self.is_healed() || !self.inject(step)? {
+            self.trace.note(self.now, &[48], || format!("{step:?} is left out"));
+            self.skip();
+        }
+        Ok(())
+    }
+
+    /// Ends the rules about the one history, and the faults that only those rules can judge.
+    pub(super) fn mix_up(&mut self) {
+        if self.is_mixed_up() {
+            return;
+        }
+        self.trace.note(self.now, &[49], || "the run is mixed up".to_owned());
+        for node in 0..self.nodes.len() {
+            self.undo_restore(node);
+            if !self.gets_founding_list(node) {
+                self.nodes[node].list = None;
+            }
+        }
+        self.other_set = None;
+        self.checker.mix_up();
+    }
+
+    fn inject(&mut self, step: &Step) -> Result<bool, Violation> {
+        if !step.is_ordinary() {
+            self.mix_up();
+        }
+        match *step {
+            Step::Start(host) => self.start_machine(host)?,
+            Step::Stop(host) => return Ok(self.stop_machine(host)),
+            Step::Quiet(lasts) => self.quiet_until = self.now + lasts,
+            Step::Change { add, remove, attempts } => {
+                if !self.change_members(add, remove) {
+                    let Some(attempts) = attempts.checked_sub(1) else { return Ok(false) };
+                    let again = Step::Change { add, remove, attempts };
+                    self.after(self.plan.settings.election_delay / 2, Event::Step(again));
+                }
+            }
+            Step::Twin { of, has_same_ip, has_copy } => return self.start_twin(of, has_same_ip, has_copy),
+            Step::ChangeAddress(host) => return self.change_address(host),
+            Step::StateAddress { host, is_of_twin } => return Ok(self.state_address(host, is_of_twin)),
+            Step::ReplaceAll(ref hosts) => {
+                self.put_to_use(hosts);
+                let (pause, nodes) =
+                    (self.rng.millis(0, 1_000), member_set(hosts.iter().copied()).nodes.clone());
+                self.after(pause, Event::Wish(Edit::Set(nodes), None));
+            }
+            Step::EndTwin => return Ok(self.retire_twin()),
+            Step::Newcomer { host, .. } if self.nodes[host].is_used => return Ok(false),
+            Step::Newcomer { host, ref list } => {
+                self.nodes[host].is_used = true;
+                self.restart_with(host, member_set(list.iter().copied()))?;
+            }
+            Step::Relist { host, .. } if !self.nodes[host].is_used => return Ok(false),
+            Step::Relist { host, ref list } => self.restart_with(host, member_set(list.iter().copied()))?,
+            Step::CorrectList(host) => return self.correct_list(host),
+            Step::Snapshot { host, number, pause } => self.take_snapshot(host, number, pause),
+            Step::PutBack { number } => {
+                let snapshot = self.account.snapshots.get(&number);
+                let is_usable = snapshot.is_some_and(|snapshot| self.nodes[snapshot.host].is_used);
+                return Ok(is_usable && self.put_snapshot_back(number));
+            }
+            Step::RestoreAll { first } => return Ok(self.restore_all(first)),
+            Step::Wipe { host, .. }
+            | Step::DamageIdentity { host, .. }
+            | Step::CopyDirectory { host, .. }
+            | Step::Clean(host)
+                if !self.nodes[host].is_used =>
+            {
+                return Ok(false);
+            }
+            Step::Wipe { host, is_listed } => self.wipe_machine(host, is_listed),
+            Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
+            Step::CopyDirectory { host, of } => return Ok(self.copy_directory(host, of)),
+            Step::Clean(host) => self.clean_directory(host),
+            Step::Burst { host, count } => self.submit_burst(host, count)?,
+            Step::SecondSet { size, has_same_ids, ref victims } => {
+                return Ok(self.found_second_set(size, has_same_ids, victims));
+            }
+            Step::ChangeSecondSet => return Ok(self.change_second_set()),
+            Step::TakeOver => return Ok(self.take_over()),
+            Step::GiveBack => return self.give_back(),
+        }
+        Ok(true)
+    }
+
+    pub(super) fn start_machine(&mut self, host: usize) -> Check {
+        self.nodes[host].is_stopped = false;
+        self.start(host)
+    }
+
+    /// Stops a machine until the operator starts it. Returns whether it had a process.
+    pub(super) fn stop_machine(&mut self, host: usize) -> bool {
+        let (was_running, is_unplugged) = (self.end(host).is_some(), self.rng.chance(300));
+        self.nodes[host].is_stopped = true;
+        self.crash(host, if is_unplugged { Crash::Power } else { Crash::Kill }, Duration::ZERO);
+        was_running
+    }
+
+    /// Stops a machine for good. Returns whether it had a process.
+    pub(crate) fn retire(&mut self, host: usize) -> bool {
+        self.nodes[host].is_used = false;
+        self.stop_machine(host)
+    }
+
+    pub(super) fn retire_twin(&mut self) -> bool {
+        self.account.twin.is_some_and(|twin| self.retire(twin))
+    }
+
+    /// Asks the primary to add and remove a member. Returns false if the operator has to try again.
+    fn change_members(&mut self, add: Option<usize>, remove: Option<usize>) -> bool {
+        self.put_to_use(add.as_slice());
+        let Some(process) = self.primary().and_then(|host| self.nodes[host].process.as_ref()) else {
+            return false;
+        };
+        let status = process.node.status();
+        if add.is_some() && status.log_range.checkpointed_decree == Decree::ZERO {
+            // The manual asks for a checkpoint first.
+            self.submit_special(SAVE, &[]);
+            return false;
+        }
+        let mut members = nodes_of(&status.state_members);
+        members.retain(|host| Some(*host) != remove);
+        members.extend(add.filter(|host| !members.contains(host)));
+        if !members.is_empty() {
+            self.reconfigure(Some(members));
+        }
+        true
+    }
+
+    /// Starts those of these machines that are spares, or were retired.
+    pub(crate) fn put_to_use(&mut self, hosts: &[usize]) {
+        for &host in hosts {
+            if !self.nodes[host].is_used {
+                (self.nodes[host].is_used, self.nodes[host].is_stopped) = (true, false);
+                self.after(Duration::ZERO, Event::Start(host));
+            }
+        }
+    }
+
+    fn start_twin(&mut self, of: usize, has_same_ip: bool, has_copy: bool) -> Result<bool, Violation> {
+        let mut list = MemberSet::clone(&self.account.members);
+        let Some(own) = list.nodes.iter_mut().find(|known| known.id == member(of)) else { return Ok(false) };
+        if self.account.twin.is_some() || !self.nodes[of].is_used {
+            return Ok(false);
+        }
+        let place = if has_same_ip {
+            Node { rsl_port: 24_100, ..node(of) }
+        } else {
+            Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..node(of) }
+        };
+        (own.ip, own.rsl_port) = (place.ip, place.rsl_port);
+        let twin = self.add_machine(place, 0, Some(Arc::new(list)));
+        self.account.twin = Some(twin);
+        self.nodes[twin].build = self.nodes[of].build.clone();
+        self.nodes[twin].seen.loss = Some((if has_copy { Loss::Copy } else { Loss::EMPTY }, self.now));
+        if has_copy {
+            let [real, copy] = self.nodes.get_disjoint_mut([of, twin]).expect("the twin is a new machine");
+            (copy.disk, copy.store) = (real.disk.image(), real.store.duplicate());
+            (copy.soundness, copy.has_lost_store) = (real.soundness, real.has_lost_store);
+            (copy.has_suffered, copy.slips) = (real.has_suffered, real.slips.of_copy());
+        }
+        self.start(twin).map(|()| true)
+    }
+
+    fn restore_all(&mut self, first: usize) -> bool {
+        let hosts = 0..self.plan.size();
+        if !hosts.clone().all(|host| self.account.snapshots.contains_key(&(first + host))) {
+            return false;
+        }
+        self.retire_twin();
+        for host in hosts {
+            self.nodes[host].is_used = self.account.snapshots[&(first + host)].was_used;
+            self.put_snapshot_back(first + host);
+        }
+        self.account_for_restore();
+        true
+    }
+
+    fn restart_with(&mut self, host: usize, list: Arc<MemberSet>) -> Check {
+        self.stop_machine(host);
+        self.nodes[host].list = Some(list);
+        self.start_machine(host)
+    }
+
+    /// Whether a founder is started with another list than that of the founders.
+    pub(super) fn has_other_list(&self, host: usize) -> bool {
+        host < self.plan.initial
+            && self.nodes[host].list.as_ref().is_some_and(|list| *list != self.plan.members())
+    }
+
+    /// Restarts a founder with the list of the founders, if it has another one.
+    pub(super) fn correct_list(&mut self, host: usize) -> Result<bool, Violation> {
+        if !self.has_other_list(host) {
+            return Ok(false);
+        }
+        self.restart_with(host, self.plan.members()).map(|()| true)
+    }
+
+    /// Records a start that a fault of the disk has ended.
+    pub(crate) fn note_dead_start(&mut self, host: usize) {
+        if self.has_other_list(host) {
+            self.account.died_with_list.push(host);
+        }
+    }
+
+    /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage requires, and any other refusal is
+    /// a violation.
+    pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
+        if self.account.twin == Some(host) {
+            self.retire(host);
+        } else if self.has_other_list(host) {
+            // The step that corrects the list starts the machine again.
+            self.excuse(Excuse::WrongList, "refused start");
+            self.stop_machine(host);
+        } else if self.nodes[host].has_damaged_directory()
+            || self.account.relisted.contains(&host)
+            || self.account.died_with_list.contains(&host)
+        {
+            // A directory that has voted with a wrong list may insist on it.
+            let is_damaged = self.nodes[host].has_damaged_directory();
+            self.excuse(if is_damaged { Excuse::BrokenFiles } else { Excuse::WrongList }, "refused start");
+            self.wipe_machine(host, false);
+            self.nodes[host].is_stopped = false;
+        } else {
+            return Err(Violation::new("refused start", text));
+        }
+        Ok(())
+    }
+
+    /// Stops a machine and empties its disk.
+    pub(super) fn wipe_machine(&mut self, host: usize, is_listed: bool) {
+        self.stop_machine(host);
+        self.wipe(host);
+        self.nodes[host].list = (is_listed || self.is_contested(host)).then(|| self.plan.members());
+    }
+
+    /// Stops a machine and gives it a copy of a sound directory, whose identity file names the other member.
+    fn copy_directory(&mut self, host: usize, of: usize) -> bool {
+        let source = &self.nodes[of];
+        if host == of || source.seen.loss.is_some() || source.has_damaged_directory() {
+            return false;
+        }
+        let (disk, store, has_lost_store) =
+            (source.disk.image(), source.store.duplicate(), source.has_lost_store);
+        self.wipe_machine(host, !names_its_members(&disk));
+        let known = &mut self.nodes[host];
+        (known.disk, known.store, known.has_lost_store) = (disk, store, has_lost_store);
+        known.seen.loss = Some((Loss::Identity, self.now));
+        true
+    }
+
+    fn clean_directory(&mut self, host: usize) {
+        self.stop_machine(host);
+        let (disk, was_damaged) = (self.nodes[host].disk.clone(), self.nodes[host].has_damaged_directory());
+        disk.delete_history();
+        self.wipe_machine(host, true);
+        (self.nodes[host].disk, self.nodes[host].seen.is_damaged) = (disk, was_damaged);
+    }
+
+    fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
+        self.stop_machine(host);
+        let (is_contested, known) = (self.is_contested(host), &mut self.nodes[host]);
+        let Some(path) = known.disk.paths().into_iter().find(|path| path.ends_with(IDENTITY_FILE)) else {
+            return false;
+        };
+        let Some(mut bytes) = known.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
+        bytes.iter_mut().for_each(|byte| *byte ^= 0x55);
+        known.disk.put(&path, &bytes);
+        let needs_list = !names_its_members(&known.disk);
+        known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
+        (known.soundness, known.has_suffered, known.written) = (Soundness::Lost, true, Written::default());
+        self.counts.harmed += 1;
+        self.account_for_loss(host, Loss::Identity);
+        true
+    }
+}

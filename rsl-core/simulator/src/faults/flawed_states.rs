@@ -1,0 +1,133 @@
+//! Mistakes of a service that no new version announces: a store that loses data, and a digest that fails.
+//! All other faults of the plan continue, and the healing corrects the service [V7-58].
+//!
+//! | rule | broken when |
+//! |---|---|
+//! | ready unchecked | a member is ready with a spoiled store, or although all its digests have failed |
+//! | promoted unchecked | a step of a wish gives a vote to a spoiled store whose member was never ready |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rsl_core_protocol::types::MemberSet;
+
+use crate::checks::checker::Violation;
+use crate::checks::soundness::voters_of;
+use crate::rng::Rng;
+use crate::world::disk::Crash;
+use crate::world::service::{FAILED_DIGEST, Planted};
+use crate::world::{Check, World};
+
+#[derive(Debug)]
+pub(crate) struct FlawedStates {
+    rng: Rng,
+    /// The nodes that have been ready at some time.
+    were_ready: BTreeSet<usize>,
+}
+
+impl FlawedStates {
+    pub(crate) fn new(seed: u64) -> FlawedStates {
+        FlawedStates { rng: Rng::new(seed, 106), were_ready: BTreeSet::new() }
+    }
+}
+
+impl World<'_> {
+    /// Decides whether the process that starts has the defect of the plan.
+    pub(crate) fn plant_defect(&mut self, node: usize) {
+        let Some((defect, share)) = self.plan.service.defect else { return };
+        let has_it = !self.is_healed() && self.flawed_states.rng.chance(share);
+        self.nodes[node].build.planted = Planted::new(has_it.then_some(defect));
+    }
+
+    /// The operator corrects the service, and deletes the spoiled stores. A digest works again without a
+    /// restart.
+    pub(crate) fn correct_defect(&mut self) {
+        if self.plan.service.defect.is_none() {
+            return;
+        }
+        for node in 0..self.nodes.len() {
+            self.nodes[node].build.planted.correct();
+            let is_spoiled = self.has_spoiled_store(node);
+            // A copy that is under way may be spoiled too.
+            let copies =
+                self.nodes[node].process.as_ref().is_some_and(|run| run.state.progress.lacks_state());
+            if is_spoiled || (copies && self.plan.service.spoils_stores()) {
+                self.crash(node, Crash::Kill, Duration::from_millis(50));
+            }
+            if is_spoiled {
+                self.empty_store(node);
+            }
+        }
+    }
+
+    fn has_spoiled_store(&self, node: usize) -> bool {
+        let known = &self.nodes[node];
+        let service = known.process.as_ref().and_then(|process| process.machine.service());
+        self.plan.service.spoils_stores()
+            && (known.store.is_spoiled() || service.is_some_and(|service| service.is_spoiled()))
+    }
+
+    /// Whether a planted failure of the digest has kept a node from proving its last checkpoint [V7-59].
+    pub(crate) fn has_digest_failed_proof(&self, node: usize) -> bool {
+        let failure = self.nodes[node].process.as_ref().and_then(|run| run.state.service.failed_save(true));
+        failure.is_some_and(|why| why.contains(FAILED_DIGEST))
+    }
+
+    /// Checks the readiness of a node after its turn.
+    pub(crate) fn check_flawed_state(&mut self, node: usize) -> Check {
+        if self.plan.service.defect.is_none() {
+            return Ok(());
+        }
+        let population = &self.checker.population;
+        if population.is_spoiled_proposed || !population.spoiled.is_empty() {
+            // "What nobody can detect": a majority of the voters has lost the same data.
+            self.course.is_unwitnessed = self.plan.service.spoils_stores();
+            return Err(Violation::new("V7-58", "the voters agree on the digest of a spoiled store"));
+        }
+        let Some(process) = &self.nodes[node].process else { return Ok(()) };
+        let is_spoiled = self.has_spoiled_store(node);
+        if process.state.progress.is_refuted() && !is_spoiled {
+            return Err(Violation::new("V7-58", format!("node {node} has a sound state, and has stopped")));
+        } else if process.node.unready(process.clock.shows(self.now)).is_some() {
+            return Ok(());
+        }
+        self.flawed_states.were_ready.insert(node);
+        let why = if is_spoiled {
+            "its store has lost data"
+        } else if process.machine.service().is_some_and(|service| service.have_all_digests_failed()) {
+            "all its digests have failed"
+        } else {
+            return Ok(());
+        };
+        Err(Violation::new("ready unchecked", format!("node {node} is ready, although {why}")))
+    }
+
+    /// Checks the members that a step of a wish makes voters.
+    pub(crate) fn check_promotions(&self, present: &MemberSet, next: &MemberSet) -> Check {
+        for node in voters_of(next) {
+            let is_new = !voters_of(present).contains(&node);
+            if is_new && self.has_spoiled_store(node) && !self.flawed_states.were_ready.contains(&node) {
+                let text = format!("node {node} gets a vote, although its store has lost data");
+                return Err(Violation::new("promoted unchecked", text));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rsl_core_protocol::types::RareBranch::{DigestFailed, LoadRefuted};
+
+    use crate::{Profile, simulate};
+
+    /// [V7-58]
+    #[test]
+    fn no_state_counts_before_it_is_checked() {
+        for (seed, branch) in [(13, DigestFailed), (747, LoadRefuted)] {
+            let outcome = simulate(seed, Profile::Swarm, None);
+            assert_eq!(outcome.violation, None, "seed {seed}");
+            assert!(outcome.rare[branch as usize] > 0, "seed {seed} does not reach {branch:?}");
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! What each fault of a plan does.
+
+use std::time::Duration;
+
+use crate::checks::written::Written;
+use crate::plan::{Fault, LONG_PACKET, Stop, member};
+use crate::world::app::{PAD, SAVE};
+use crate::world::clients::Way;
+use crate::world::disk::{Crash, Harm};
+use crate::world::network::End;
+use crate::world::{Check, Event, World};
+use rsl_core_node::{Grouping, NodeEvent};
+use rsl_core_protocol::engine::{BootstrapToken, Command, Event as EngineEvent, Role, StopReason};
+use rsl_core_protocol::types::Decree;
+
+impl World<'_> {
+    pub(crate) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
+        if self.is_healed() || self.course.is_calm {
+            self.skip();
+            return Ok(());
+        }
+        let mut fault = self.plan.faults[index].1.clone();
+        if let Fault::AtPrimary(aimed) = fault {
+            fault = *aimed;
+            self.open().last().into_iter().for_each(|primary| fault.aim_at(primary.node));
+        }
+        target.into_iter().for_each(|node| fault.aim_at(node));
+        self.trace.note(self.now, &[20, index as u64], || format!("fault: {fault:?}"));
+        self.counts.faults += 1;
+        let now = self.now;
+        match fault {
+            // The operator takes each step once, so none follows a crash.
+            Fault::Step(_) if target.is_some() => self.skip(),
+            Fault::Step(step) => return self.take_step(&step),
+            // Only the one history can tell what a new set must have, and whether a directory has never voted.
+            Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. } if self.is_mixed_up() => {
+                self.skip()
+            }
+            Fault::Crash { node, crash, fuse: None, down } => self.crash(node, crash, down),
+            Fault::Crash { node, fuse, .. } => {
+                if let Some(process) = &mut self.nodes[node].process {
+                    process.fuse = fuse;
+                }
+            }
+            Fault::Blackout { down } => {
+                for node in 0..self.nodes.len() {
+                    let down = self.rng.between(down / 2, down);
+                    self.crash(node, Crash::Power, down);
+                }
+            }
+            Fault::Block { from, to, stop, lasts } => self.network.block(from, to, stop, now + lasts),
+            Fault::Isolate { node, inbound, outbound, stop, lasts } => {
+                for other in (0..self.nodes.len()).filter(|other| *other != node) {
+                    if inbound {
+                        self.network.block(other, node, stop, now + lasts);
+                    }
+                    if outbound {
+                        self.network.block(node, other, stop, now + lasts);
+                    }
+                }
+            }
+            Fault::Split { side, stop, lasts } => {
+                for other in (0..self.nodes.len()).filter(|other| !side.contains(other)) {
+                    for &node in &side {
+                        self.network.block(other, node, stop, now + lasts);
+                        self.network.block(node, other, stop, now + lasts);
+                    }
+                }
+            }
+            Fault::NewSet { left, size, tool } => return self.make_new_set(&left, size, tool),
+            Fault::WrongClock { ahead, lasts } => self.checker.population.set_wrong_clock(ahead, now + lasts),
+            Fault::Vouch { node } => self.vouch(node),
+            Fault::Freeze { node, lasts } => self.freeze(node, lasts),
+            Fault::AtPrimary(_) => unreachable!("it has been aimed"),
+            Fault::Replace { members } => self.reconfigure(Some(members)),
+            Fault::Storm { lasts } => self.network.storm(now + lasts),
+            Fault::Reset { a, b, late } => {
+                self.network.reset(a, b, late);
+                if let Some(end) = self.end(a).filter(|_| !self.is_legacy(a)) {
+                    self.report_closed(end, b);
+                }
+            }
+            Fault::Mute { node, others } => self.network.mute(node, &others),
+            Fault::HangExecution { node, lasts } => self.nodes[node].conditions.hung_execution = now + lasts,
+            Fault::HangSave { node, lasts } => self.nodes[node].conditions.hung_save = now + lasts,
+            Fault::Rot { node, harm } => {
+                if !self.rot(node, harm, |_| true) {
+                    self.skip();
+                }
+            }
+            Fault::RotInTransfer { is_checkpoint } => self.decay.awaits_checkpoint = Some(is_checkpoint),
+            Fault::BrokenSync { node, down } => {
+                if self.nodes[node].process.is_some() {
+                    self.nodes[node].disk.set_broken(true);
+                    self.nodes[node].conditions.broken = Some(down);
+                }
+            }
+            Fault::SlowDisk { node, lasts } => self.nodes[node].conditions.slow_disk = now + lasts,
+            Fault::FullDisk { node, lasts } => {
+                self.nodes[node].disk.set_full(true);
+                self.nodes[node].conditions.full_disk = now + lasts;
+                self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
+                self.after(lasts, Event::Lifted(node));
+            }
+            Fault::SlowExecution { node, lasts } => {
+                self.nodes[node].conditions.slow_execution = now + lasts;
+            }
+            Fault::RefuseSaves { node, lasts } => {
+                self.nodes[node].conditions.refuses_saves = now + lasts;
+                if self.rng.chance(300) {
+                    self.allow_saving(node, false);
+                }
+                self.after(lasts, Event::Lifted(node));
+            }
+            Fault::Unelectable { node, lasts } => self.nodes[node].conditions.unelectable = now + lasts,
+            Fault::CloseGate { node, lasts } => {
+                self.nodes[node].conditions.gate_closed = now + lasts;
+                if let Some(end) = self.end(node) {
+                    self.command(end, Command::SetAcceptMessages(false));
+                }
+                self.after(lasts, Event::Lifted(node));
+            }
+            Fault::Relinquish => {
+                for end in self.open() {
+                    // A legacy primary that sees a higher ballot while it relinquishes never works again [HARD-317].
+                    if !self.is_legacy(end.node) {
+                        self.relinquish(end);
+                    }
+                }
+            }
+            Fault::Promote { node } => {
+                if let Some(end) = self.end(node) {
+                    self.command(end, Command::AttemptPromotion);
+                }
+            }
+            Fault::HandOver { node, at_primary } => {
+                let told = if at_primary { self.open().last().copied() } else { self.end(node) };
+                if let Some(end) = told {
+                    self.hand_over(end, member(node));
+                }
+            }
+            Fault::LongRequest => _ = self.submit_special(&[b'x'; LONG_PACKET], &[]),
+            Fault::Reconfigure => self.reconfigure(None),
+            Fault::SaveState => _ = self.submit_special(SAVE, &[]),
+            Fault::Pad { length } => _ = self.submit_special(PAD, &length.to_le_bytes()),
+            Fault::Checkpoint { node } => {
+                let decree = self.checker.history.last_executed();
+                self.end(node)
+                    .into_iter()
+                    .for_each(|end| self.give(end, EngineEvent::OrderCheckpoint(decree)));
+            }
+            Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
+            Fault::LoseStore { node, .. } if !self.may_lose(node) => self.skip(),
+            Fault::LoseStore { node, down } => {
+                self.crash(node, Crash::Kill, down);
+                self.empty_store(node);
+            }
+            Fault::Drain { lasts } => self.drain(lasts)?,
+            Fault::Harm { node, harm, down } => {
+                self.crash(node, Crash::Kill, down);
+                let hides_a_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
+                let done = if self.nodes[node].process.is_none() && !hides_a_loss && self.may_lose(node) {
+                    self.nodes[node].disk.harm(harm, &mut self.rng)
+                } else {
+                    None
+                };
+                self.nodes[node].has_suffered |= done.is_some();
+                self.nodes[node].has_lost_way_back |= done.is_some() && self.release.has_reached(node);
+                if harm == Harm::SmallFile {
+                    self.nodes[node].written = Written::default();
+                    self.note_identity_loss();
+                    self.note_generation_loss(node);
+                }
+                self.counts.harmed += u64::from(done.is_some());
+                self.counts.skipped += u64::from(done.is_none());
+                self.trace.note(now, &[22, node as u64], || {
+                    format!("node {node}: {}", done.unwrap_or_else(|| "nothing to damage".to_owned()))
+                });
+            }
+            Fault::Holes { node, down } => {
+                self.nodes[node].disk.allow_holes(true);
+                self.crash(node, Crash::Power, down);
+                self.nodes[node].disk.allow_holes(false);
+            }
+            Fault::Lose { node, loss, down } => self.lose(node, loss, down),
+            Fault::OldDirectory { node, is_late, lasts } => self.shelve(node, is_late, lasts),
+            Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
+            Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
+            Fault::MoveDirectory { node, .. } if self.end(node).is_none() || self.is_legacy(node) => {
+                self.skip()
+            }
+            Fault::MoveDirectory { node, is_unmounted } => self.nodes[node].disk.move_away(is_unmounted),
+            Fault::Unload { node } => match self.end(node) {
+                Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
+                Some(end) => self.shut_down(end),
+                None => {}
+            },
+            Fault::CopyState { node, source } => return self.copy_state(node, source),
+            // The lie waits until the other first members are sound, because a new directory relies on every member's answer [HARD-395].
+            Fault::Misreport { node, .. }
+                if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
+            {
+                self.after(Duration::from_secs(1), Event::Fault(index, target));
+            }
+            Fault::Misreport { node, says } => self.misreport = Some((node, says)),
+        }
+        Ok(())
+    }
+
+    /// May block a node's messages right after it changes its role. Faults at random times seldom hit that moment.
+    pub(crate) fn interrupt(&mut self, node: usize) {
+        if self.is_healed() || self.course.is_calm || !self.rng.chance(self.plan.interruptions) {
+            return;
+        }
+        let delay = self.plan.settings.election_delay;
+        let (stop, lasts) =
+            (self.rng.pick(&[Stop::Lose, Stop::Hold]), self.rng.between(Duration::ZERO, delay * 2));
+        self.trace.note(self.now, &[33, node as u64], || format!("node {node} is not heard for {lasts:?}"));
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            self.network.block(node, other, stop, self.now + lasts);
+        }
+    }
+
+    pub(crate) fn freeze(&mut self, node: usize, lasts: Duration) {
+        let (now, thaw) = (self.now, self.now + lasts);
+        let Some(end) = self.end(node) else { return };
+        let Some(process) = self.process(end) else { return };
+        process.frozen_at = now;
+        process.frozen_until = process.frozen_until.max(thaw);
+        process.blocked_until = process.blocked_until.max(thaw);
+        process.wake_at = None;
+        self.wake(end, thaw);
+    }
+
+    fn allow_saving(&mut self, node: usize, allow: bool) {
+        if let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) {
+            self.command(end, process.state.allow_saving(allow));
+        }
+    }
+
+    /// Ends the expired conditions of a node: a full disk, refused saves and declined messages.
+    pub(crate) fn lift(&mut self, node: usize) {
+        let now = self.now;
+        let conditions = &self.nodes[node].conditions;
+        let (full, refuses, closed) =
+            (conditions.full_disk > now, conditions.refuses_saves > now, conditions.gate_closed > now);
+        self.nodes[node].disk.set_full(full);
+        if let Some(end) = self.end(node) {
+            if !refuses {
+                self.allow_saving(node, true);
+            }
+            if !closed {
+                self.command(end, Command::SetAcceptMessages(true));
+            }
+        }
+    }
+
+    /// Gives a primary its last request, and lets the operator end it later. Only a primary without other pending input qualifies: it might
+    /// otherwise step down, refuse the request, and accept others when it is primary again.
+    fn drain(&mut self, lasts: Duration) -> Check {
+        let mut open = self.open();
+        open.retain(|end| {
+            let process = self.nodes[end.node].process.as_ref();
+            process.is_some_and(|process| {
+                process
+                    .mailbox
+                    .iter()
+                    .all(|event| matches!(event, NodeEvent::Engine(EngineEvent::Executed { .. })))
+                    && process.sockets.is_empty()
+                    && process.node.role() == Role::Primary
+            })
+        });
+        if open.is_empty() {
+            return Ok(());
+        }
+        let end = self.rng.pick(&open);
+        let (Some(request), last) = (self.request(end, Way::Plain)?, self.requests) else { return Ok(()) };
+        if self.submit(end, request, Grouping::LastDecree)
+            && let Some(process) = self.process(end)
+        {
+            process.last_request.get_or_insert(last);
+            self.after(lasts, Event::Drained(end));
+        }
+        Ok(())
+    }
+
+    /// Ends a replica that has taken its last request.
+    pub(crate) fn drained(&mut self, end: End) {
+        if self.process(end).is_some() {
+            let down = self.rng.millis(10, 1_000);
+            self.crash(end.node, Crash::Kill, down);
+        }
+    }
+
+    /// The operator sends a Bootstrap call to one of the first members, and repeats that until a decree is chosen.
+    pub(crate) fn bootstrap(&mut self) {
+        if self.checker.history.last_chosen() > Decree::ZERO {
+            return;
+        }
+        let node = self.rng.index(self.plan.initial);
+        if let Some(end) = self.end(node) {
+            self.requests += 1;
+            let (members, token) = (self.plan.members(), BootstrapToken(self.requests));
+            self.command(end, Command::Bootstrap { members, timeout: Duration::from_secs(10), token });
+        }
+        let pause = self.rng.millis(1_000, 6_000);
+        self.after(pause, Event::Bootstrap);
+    }
+}

@@ -1,0 +1,149 @@
+//! Members that lose their whole disk or a part of their logs, and come back under their old id.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::slips::record_of;
+use crate::checks::soundness::{Soundness, nodes_of};
+use crate::checks::written::Written;
+use crate::plan::Fault;
+use crate::rng::Rng;
+use crate::world::World;
+use crate::world::disk::{Crash, Loss, SimDisk};
+use crate::world::process::DIRECTORY;
+use rsl_core_protocol::types::Decree;
+
+/// Draws one to three losses of files, in a quarter of the runs with three or more members.
+pub(crate) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
+    let count = if members >= 3 && rng.chance(250) { 1 + rng.below(3) } else { 0 };
+    let mut loss = || {
+        let (at, node) = (rng.between(Duration::ZERO, safety), rng.index(members));
+        (at, Fault::Lose { node, down: rng.millis(10, 5_000), loss: rng.pick(&Loss::ALL) })
+    };
+    (0..count).map(|_| loss()).collect()
+}
+
+impl World<'_> {
+    /// Kills a replica and takes files away.
+    pub(crate) fn lose(&mut self, node: usize, loss: Loss, down: Duration) {
+        if !self.may_lose(node) {
+            return self.skip();
+        }
+        self.crash(node, Crash::Kill, down);
+        if loss == Loss::Disk {
+            return self.wipe(node);
+        }
+        let disk = self.nodes[node].disk.clone();
+        let (before, generation) = (disk.keep(), record_of(&disk).map_or(0, |record| record.generation));
+        let newest = disk.lose(loss, &mut self.rng);
+        let written = &self.nodes[node].written;
+        let shows = if loss == Loss::EndOfLog {
+            written.shows_decree() > disk.highest_decree()
+        } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
+            // A log file that only an unfinished write has created holds nothing that was acknowledged.
+            written.shows_log() && newest <= self.nodes[node].durable_log
+        } else {
+            written.shows_log()
+        };
+        if shows || loss == Loss::AllLogs {
+            self.note_loss(node, loss);
+            if !shows {
+                self.note_loss_of_all_logs(node);
+            }
+        } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
+            // The node's own files do not show the loss, so it is like an old directory.
+            self.note_loss(node, loss);
+            self.note_old_directory(node, 0, (generation, disk.highest_decree()));
+        } else {
+            disk.put_back(before);
+            self.skip();
+        }
+    }
+
+    /// Records that a node has lost all its logs, and that its other files may not show it.
+    pub(crate) fn note_loss_of_all_logs(&mut self, node: usize) {
+        self.account_for_hidden_loss(node);
+        if !self.leaves_a_witness(node, 1) {
+            self.note_unwitnessed_loss(node);
+        }
+    }
+
+    /// Counts a fault that was drawn but is not injected.
+    pub(crate) const fn skip(&mut self) {
+        self.counts.skipped += 1;
+    }
+
+    /// Whether the set could notice that this node's disk was wiped. The sole founder of a set that has grown notices it
+    /// because the other members connect to it.
+    pub(crate) fn would_notice_wipe(&self, node: usize) -> bool {
+        self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
+    }
+
+    fn has_grown(&self) -> bool {
+        self.plan.initial == 1 && self.checker.history.configurations().count() > 1
+    }
+
+    /// Gives a node that is down an empty disk.
+    pub(crate) fn wipe(&mut self, node: usize) {
+        (!self.would_notice_wipe(node)).then(|| self.note_unwitnessed_loss(node));
+        self.nodes[node].slips.forget_directory();
+        self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
+        self.nodes[node].would_found_alone = self.has_grown() && node == 0;
+        self.note_loss(node, Loss::Disk);
+        self.account_for_wipe(node);
+        if self.is_contested(node) {
+            self.nodes[node].list.get_or_insert_with(|| self.plan.members());
+        }
+        self.note_identity_loss();
+        if self.plan.service.stores_state && self.rng.chance(500) {
+            self.empty_store(node);
+        }
+    }
+
+    /// Deletes the store of a node that is down. The member counts as having lost data until it has a state again.
+    pub(crate) fn empty_store(&mut self, node: usize) {
+        self.nodes[node].store.wipe();
+        self.nodes[node].has_lost_store = true;
+        self.trace.note(self.now, &[28, node as u64], || format!("node {node} has lost its store"));
+    }
+
+    pub(crate) fn note_loss(&mut self, node: usize, loss: Loss) {
+        self.nodes[node].soundness = Soundness::Lost;
+        self.nodes[node].has_suffered = true;
+        self.nodes[node].has_lost_way_back = loss != Loss::Disk && self.release.has_reached(node);
+        self.nodes[node].needs_progress =
+            matches!(loss, Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog);
+        self.nodes[node].written = Written::default();
+        self.checker.lost_disk(node);
+        self.account_for_damage(node);
+        self.counts.lost += 1;
+        self.trace.note(self.now, &[24, node as u64], || format!("node {node} has lost: {loss:?}"));
+    }
+
+    /// Whether the node is a wiped sole founder that should delay its start until a primary connects to it.
+    pub(crate) fn awaits_call(&self, node: usize) -> bool {
+        let known = &self.nodes[node];
+        known.would_found_alone
+            && !self.is_mixed_up()
+            && !self.gets_founding_list(node)
+            && known.disk.highest_decree() == Decree::ZERO
+    }
+
+    /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a primary connects to it, because
+    /// nothing else tells it that its set exists. A frozen primary connects to nobody.
+    pub(crate) fn gets_founding_list(&self, node: usize) -> bool {
+        let calls = |other: &crate::world::Node| {
+            other.process.as_ref().is_some_and(|run| {
+                let status = run.node.status();
+                run.state.request_queue.is_open()
+                    && run.frozen_until <= self.now
+                    && status.configuration == status.state_configuration
+                    && nodes_of(&status.state_members).contains(&node)
+            })
+        };
+        let is_called = || self.is_healed() && !self.outside.contains(&node) && self.nodes.iter().any(calls);
+        node < self.plan.initial
+            && !self.plan.bootstrap
+            && (!self.nodes[node].would_found_alone || is_called())
+    }
+}

@@ -1,0 +1,265 @@
+//! What operators do by mistake: an old directory returns, a backup is restored beside living members, files are deleted.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::checks::soundness::Soundness;
+use crate::plan::{member, node};
+use crate::world::disk::{Crash, Loss, SimDisk};
+use crate::world::process::DIRECTORY;
+use crate::world::tools::{NEW_SET_DIRECTORY, NoSet, Workstation};
+use crate::world::{Check, Event, Phase, World};
+use rsl_core_protocol::format::{DirectoryRecord, FileName};
+use rsl_core_protocol::types::{Decree, Instant, MemberSet};
+use rsl_core_storage::{Disk as _, Listing, read_lineage, read_record};
+
+/// A replica must notice deleted files by its first turn after this much time.
+const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The operator's mistakes with the directory of one node.
+#[derive(Debug, Default)]
+pub(crate) struct Slips {
+    /// A copy of the directory that will be put back, and the number of the configuration when it was made.
+    shelved: Option<(SimDisk, u32)>,
+    /// The directory was restored from a backup of this decree, and so belongs to another set. `was_restored` stays set afterwards,
+    /// because its messages may arrive much later.
+    restored: Option<Decree>,
+    was_restored: bool,
+    /// `Some` from the deletion of files under the running replica until it has replaced them. True once it has noticed.
+    deleted: Option<bool>,
+    /// The time by which the replica must have noticed the deletion.
+    looks_at: Instant,
+}
+
+impl Slips {
+    pub(crate) const fn has_deleted_files(&self) -> bool {
+        self.deleted.is_some()
+    }
+
+    /// The record of another machine that gets a copy of this directory.
+    pub(crate) fn of_copy(&self) -> Slips {
+        Slips { deleted: self.deleted, ..Slips::default() }
+    }
+
+    /// Resets the record when the node gets another directory.
+    pub(crate) const fn forget_directory(&mut self) {
+        (self.restored, self.deleted) = (None, None);
+    }
+}
+
+pub(crate) fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
+    read_record(disk, Path::new(DIRECTORY)).ok().flatten()
+}
+
+/// Whether the replica has replaced its deleted files. All logs were deleted, so any log that continues a checkpoint is a new one.
+fn has_new_files(disk: &SimDisk) -> bool {
+    let files = Listing::read(disk, Path::new(DIRECTORY)).unwrap_or_default();
+    files
+        .checkpoints
+        .last()
+        .zip(files.logs.first())
+        .is_some_and(|(checkpoint, log)| *log <= checkpoint.next())
+}
+
+impl World<'_> {
+    fn present_configuration(&self) -> (u32, MemberSet) {
+        let (number, _, members) =
+            self.checker.history.configurations().next_back().expect("a set has a configuration");
+        (number, members.clone())
+    }
+
+    /// Keeps a copy of a node's disk, to put it back later. With `is_late`, the node runs on an empty disk meanwhile.
+    pub(crate) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
+        if !self.is_sound(node)
+            || !self.may_lose(node)
+            || self.nodes[node].disk.has_been_harmed()
+            || self.plan.exceeds_model
+        {
+            return self.skip();
+        }
+        let down = self.rng.millis(10, 500);
+        self.crash(node, Crash::Kill, down);
+        let copy = SimDisk::with_directory(Path::new(DIRECTORY));
+        copy.copy_from(&self.nodes[node].disk, Path::new(""), Path::new(""));
+        is_late.then(|| self.wipe(node));
+        self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
+        self.after(lasts, Event::PutBack(node));
+    }
+
+    /// Undoes a restore, or puts an old directory back, whether or not the others could notice.
+    pub(crate) fn put_back(&mut self, node: usize) {
+        self.undo_restore(node);
+        let Some((copy, number)) = self.nodes[node].slips.shelved.take() else { return };
+        if self.is_healed() || !self.may_lose(node) {
+            return self.skip();
+        }
+        let has = (record_of(&copy).map_or(0, |record| record.generation), copy.highest_decree());
+        let down = self.rng.millis(10, 2_000);
+        self.crash(node, Crash::Kill, down);
+        self.nodes[node].disk = copy;
+        self.nodes[node].slips.forget_directory();
+        self.note_loss(node, Loss::Disk);
+        self.note_identity_loss();
+        self.note_old_directory(node, number, has);
+        self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
+    }
+
+    /// A damaged identity file loses the directory's generation, so the others may take the directory for an old one.
+    pub(crate) fn note_generation_loss(&mut self, node: usize) {
+        // The warning about that file makes the operator check the directory, and undo a restore.
+        if read_lineage(&self.nodes[node].disk, Path::new(DIRECTORY)).is_err() {
+            self.undo_restore(node);
+        }
+        self.account_for_small_file(node);
+        if self.nodes[node].soundness == Soundness::Sound && record_of(&self.nodes[node].disk).is_none() {
+            self.nodes[node].soundness = Soundness::Lost;
+        }
+    }
+
+    /// Replaces the directory of a node by one that is restored from a backup of a running member, for the same members.
+    pub(crate) fn restore_one(&mut self, own: usize, lasts: Duration) -> Check {
+        let ((_, members), mut station) = (self.present_configuration(), Workstation::new(self.rng.bits()));
+        let knows_its_set = |other: &crate::world::Node| {
+            record_of(&other.disk).is_some_and(|record| record.lineage().is_some())
+        };
+        // A directory without an identity would take that of the restored one.
+        let is_ready = self.nodes.iter().filter(|other| other.is_used).all(knows_its_set)
+            && members.voters().count() > 2
+            && members.contains(node(own).id);
+        let is_alone = !self.plan.exceeds_model
+            && (0..self.nodes.len()).all(|other| {
+                !self.nodes[other].is_used || (self.is_sound(other) && !self.was_restored(other))
+            });
+        if !is_ready || !is_alone || !self.may_lose(own) {
+            self.skip();
+            return Ok(());
+        }
+        let running: Vec<usize> = (0..self.nodes.len()).collect();
+        let decree = match self.make_from_backup(&mut station, &running, &members) {
+            Ok(Some(source)) => source.proved,
+            Ok(None) | Err(NoSet::Refused(_)) => return Ok(()),
+            Err(NoSet::Violation(violation)) => return Err(violation),
+        };
+        let down = self.rng.millis(10, 500);
+        self.crash(own, Crash::Kill, down);
+        self.wipe(own);
+        let made = Path::new(NEW_SET_DIRECTORY).join(member(own).to_string());
+        self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
+        (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
+        self.after(lasts, Event::PutBack(own));
+        Ok(())
+    }
+
+    pub(crate) fn is_restored(&self, node: usize) -> bool {
+        self.nodes[node].slips.restored.is_some()
+    }
+
+    pub(crate) fn was_restored(&self, node: usize) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.slips.was_restored)
+    }
+
+    /// Undoes a restore: the operator follows the replica's message, and gives it an empty directory.
+    pub(crate) fn undo_restore(&mut self, node: usize) {
+        if self.is_restored(node) {
+            self.crash(node, Crash::Kill, Duration::from_millis(100));
+            self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
+            self.nodes[node].slips.forget_directory();
+            self.note_loss(node, Loss::Disk);
+            self.account_for_wipe(node);
+            if self.plan.service.stores_state {
+                self.empty_store(node);
+            }
+        }
+    }
+
+    /// Deletes files under a running replica.
+    pub(crate) fn delete_files(&mut self, node: usize, checkpoints: bool) {
+        let known = &self.nodes[node];
+        let may_lose = self.is_sound(node) && self.may_lose(node);
+        let is_plain =
+            self.plan.journal.is_none() && !known.disk.has_been_harmed() && !self.plan.exceeds_model;
+        if known.process.is_none() || !may_lose || !is_plain {
+            return self.skip();
+        }
+        let Ok(listing) = Listing::read(&known.disk, Path::new(DIRECTORY)) else { return };
+        let logs = listing.logs.into_iter().map(FileName::Log);
+        for name in
+            logs.chain(listing.checkpoints.into_iter().filter(|_| checkpoints).map(FileName::Checkpoint))
+        {
+            // On a failing disk the file stays.
+            let _ = known.disk.remove(&Path::new(DIRECTORY).join(name.to_string()));
+        }
+        let _ = known.disk.sync_dir(Path::new(DIRECTORY));
+        (self.nodes[node].slips.deleted, self.nodes[node].has_suffered) = (Some(false), true);
+        self.nodes[node].slips.looks_at = self.now + DELETION_NOTICE_TIMEOUT;
+        self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
+    }
+
+    /// Before a start, counts the deleted files that the last run has not replaced as a loss of all logs.
+    pub(crate) fn count_deleted_files(&mut self, node: usize) {
+        if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
+            self.note_loss(node, Loss::AllLogs);
+            self.note_loss_of_all_logs(node);
+        }
+    }
+
+    /// "The set waits until an operator restarts that replica", whose files are deleted.
+    pub(crate) fn restart_without_files(&mut self) {
+        let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].slips.has_deleted_files() && self.now + self.plan.patience() / 2 > until {
+                self.excuse(Excuse::DeletedLog, "liveness");
+                self.crash(node, Crash::Kill, Duration::from_millis(100));
+            }
+        }
+    }
+
+    /// Checks after a node's turn that it reacts correctly to moved, deleted and restored files.
+    pub(crate) fn watch_slips(&mut self, node: usize) -> Check {
+        self.check_identity_is_known()?;
+        self.watch_witnesses(node);
+        let known = &mut self.nodes[node];
+        let Some(process) = &known.process else { return Ok(()) };
+        if known.disk.is_written_elsewhere() {
+            return Err(Violation::new("HARD-399", format!("node {node} writes outside its directory")));
+        }
+        let has_lost = process.node.has_lost_files();
+        if has_lost && known.slips.deleted.is_none() && !known.has_suffered {
+            return Err(Violation::new(
+                "HARD-399",
+                format!("node {node} misses files that nobody has deleted"),
+            ));
+        }
+        known.slips.deleted =
+            known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
+        // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the deadline.
+        let stands_until =
+            process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
+        known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + DELETION_NOTICE_TIMEOUT);
+        if known.slips.deleted == Some(false) && self.now > known.slips.looks_at {
+            if !has_new_files(&known.disk) {
+                return Err(Violation::new(
+                    "HARD-399",
+                    format!("node {node} does not miss its deleted files"),
+                ));
+            }
+            known.slips.deleted = None;
+        }
+        if let Some(difference) = process
+            .node
+            .difference()
+            .filter(|_| process.node.has_other_history() && !self.checker.is_mixed_up())
+        {
+            return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
+        }
+        if known.slips.restored.is_some_and(|backup| process.node.status().accepted.decree > backup.next()) {
+            return Err(Violation::new(
+                "V7-45",
+                format!("node {node} continues the old history after a restore"),
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,384 @@
+//! The threads of a process that call the application, and the checks of what they do.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::app::App;
+use super::machine::Call;
+use super::network::End;
+use super::process::{CallbackTask, Process, Work};
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use crate::plan::Durations;
+use rsl_core_node::replicated::Objects;
+use rsl_core_node::{Cookie, Due, NextVote, NodeEvent, Notification, Performed, Step};
+use rsl_core_protocol::engine::{Answer, Event as EngineEvent, Question, QuestionId, SaveOutcome};
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{CheckpointReader, StoredPosition};
+
+impl World<'_> {
+    /// Lets the execution thread begin its next step, and the callback thread do what it can.
+    pub(crate) fn work(&mut self, end: End) -> Check {
+        let slow = self.nodes[end.node].conditions.slow_execution > self.now;
+        let applies_on_loop = self.plan.node.applies_on_loop;
+        loop {
+            self.run_callbacks(end)?;
+            let Some(process) = self.process(end).filter(|process| process.work.is_none()) else {
+                return Ok(());
+            };
+            let mut order = process.state.order.lock();
+            let (has_work, lent) = (
+                order.has_work(&process.state),
+                applies_on_loop.then(|| order.lend(&process.state)).flatten(),
+            );
+            process.is_lent = lent.is_some();
+            // The execution thread may wake at any time, even while the loop runs a step. It must then find nothing to do.
+            let due = match (lent, order.next(&process.state)) {
+                (Some(step), Due::Nothing) => Due::Step(step),
+                (None, due) if has_work || matches!(due, Due::Nothing) => due,
+                (_, due) => {
+                    return Err(Violation::new(
+                        "PROTO-136",
+                        format!("node {} has {due:?} out of turn", end.node),
+                    ));
+                }
+            };
+            drop(order);
+            let step = match due {
+                Due::Step(step) => step,
+                Due::Notifications => continue,
+                Due::Nothing | Due::End => return Ok(()),
+                Due::CopyState => {
+                    process.work = Some(Work::Copy(Default::default()));
+                    self.after(Duration::ZERO, Event::Worked(end));
+                    return Ok(());
+                }
+            };
+            let (saves, executes) = (matches!(step, Step::Save(..)), matches!(step, Step::Execute { .. }));
+            process.work = Some(Work::Step(step));
+            self.counts.saves_begun += u64::from(saves);
+            let cost = match (saves || executes, slow) {
+                (true, true) => self.rng.millis(20, 1_000),
+                (true, false) if saves => self.rng.millis(0, 100),
+                (true, false) => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
+                (false, _) => Duration::ZERO,
+            };
+            let cost =
+                cost + self.delay_of_call() + if saves { self.pause_of_save() } else { Duration::ZERO };
+            self.after(cost, Event::Worked(end));
+            return Ok(());
+        }
+    }
+
+    /// Slow calls are a fault, so they end with the safety phase.
+    fn delay_of_call(&mut self) -> Duration {
+        if self.is_healed() || self.is_healing_overdue() {
+            Duration::ZERO
+        } else {
+            self.plan.delay_of_call(&mut self.rng)
+        }
+    }
+
+    /// How long the calls of a checkpoint stop execution. A proof needs the digest of the live state [V7-59].
+    fn pause_of_save(&mut self) -> Duration {
+        let (service, takes) = (self.plan.service, &self.plan.durations);
+        let longest = if service.stores_state {
+            takes.save
+        } else if service.saves_aside {
+            takes.digest
+        } else if service.objects == Objects::MayShare {
+            takes.digest + takes.save + takes.load + takes.digest
+        } else {
+            takes.digest + takes.save
+        };
+        self.rng.most_of(longest)
+    }
+
+    /// The tasks run in order, so a question waits for the notifications before it.
+    fn run_callbacks(&mut self, end: End) -> Check {
+        while let Some(process) = self.process(end) {
+            match process.callbacks.pop_front() {
+                None => break,
+                Some(CallbackTask::Ask(question, ask)) => self.ask(end, question, &ask),
+                Some(CallbackTask::Notify(last)) if process.state.order.lock().is_delivered(last) => {}
+                Some(waiting @ CallbackTask::Notify(_)) => {
+                    process.callbacks.push_front(waiting);
+                    let Some((due, reached)) = process.state.order.lock().take_due() else { break };
+                    process.machine.executor().deliver(due);
+                    let takes = self.delay_of_call();
+                    let Some(process) = self.process(end) else { break };
+                    if takes.is_zero() {
+                        process.state.order.lock().delivered(reached);
+                    } else {
+                        process.callbacks.push_front(CallbackTask::Busy);
+                        self.after(takes, Event::Notified(end, reached));
+                    }
+                    self.check_calls(end)?;
+                }
+                Some(CallbackTask::Busy) => {
+                    process.callbacks.push_front(CallbackTask::Busy);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The application returns from a slow notification.
+    pub(crate) fn end_notifications(&mut self, end: End, last: u64) -> Check {
+        if let Some(process) = self.process(end) {
+            process.callbacks.pop_front();
+            process.state.order.lock().delivered(last);
+        }
+        self.work(end)
+    }
+
+    fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
+        let conditions = &self.nodes[end.node].conditions;
+        let answer = match ask {
+            Question::CanBecomePrimary => {
+                let may = conditions.unelectable <= self.now;
+                Answer::MayLead(may.then(|| Bytes::from(format!("cookie {}", end.incarnation))))
+            }
+            Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed <= self.now),
+        };
+        let pause = self.rng.millis(0, if self.is_healed() { 2 } else { 40 }) + self.delay_of_call();
+        self.after(pause, Event::Answer(end, question, answer));
+    }
+
+    /// Performs the execution thread's step, whose simulated duration has passed.
+    pub(crate) fn worked(&mut self, end: End) -> Check {
+        if self.dies(end) {
+            return Ok(());
+        }
+        match self.process(end).and_then(|process| process.work.take()) {
+            Some(Work::Step(step)) => self.perform_step(end, step)?,
+            Some(Work::Digest(held)) => self.end_digest(end, held)?,
+            Some(Work::Copy(copy)) => self.continue_copy(end, copy)?,
+            None => return Err(Violation::new("simulator", "a step ends that has not begun")),
+        }
+        self.work(end)
+    }
+
+    /// Updates the clocks and faults that a node's application and disk see during the next call.
+    pub(crate) fn prepare_call(&self, node: usize) {
+        let known = &self.nodes[node];
+        known.disk.set_now(self.now.since(Instant(0)));
+        if let Some(process) = &known.process {
+            process.machine.now.set(process.clock.shows(self.now));
+            process.machine.refuses_saves.set(known.conditions.refuses_saves > self.now);
+        }
+    }
+
+    pub(crate) fn perform_step(&mut self, end: End, step: Step) -> Check {
+        if let Step::Save(request, head) = &step
+            && let (Some(next_vote), _) | (None, Some(NextVote::Known(next_vote))) =
+                (&request.next_vote, head)
+        {
+            self.checker.saving(end.node, next_vote)?;
+        }
+        self.prepare_call(end.node);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let now = process.machine.now.get();
+        let performed = process.machine.executor().perform(step, &*process.files, now);
+        if process.machine.is_digesting() {
+            return self.begin_digest(end);
+        }
+        process.end_step();
+        if let Performed::Snapshot(save) = performed {
+            if process.snapshot.replace(save).is_some() {
+                return Err(Violation::new(
+                    "XFER-33",
+                    format!("node {} writes two snapshots at once", end.node),
+                ));
+            }
+            let Durations { save, load, digest, .. } = self.plan.durations;
+            let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
+            let takes = takes.max(self.rng.most_of(save + load + digest));
+            self.after(takes, Event::SavedAside(end));
+        }
+        self.check_calls(end)
+    }
+
+    /// The callers of a decree have their answers before its digest begins. The loop is told of the decree afterwards.
+    fn begin_digest(&mut self, end: End) -> Check {
+        self.counts.digests += 1;
+        let takes = self.rng.most_of(self.plan.durations.digest);
+        self.after(takes, Event::Worked(end));
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let is_later = |call: &Call| matches!(call, Call::Posted(EngineEvent::Executed { .. }, _));
+        let (held, calls) = process.machine.take_calls().into_iter().partition(is_later);
+        process.work = Some(Work::Digest(held));
+        self.check(end, calls)
+    }
+
+    pub(crate) fn end_digest(&mut self, end: End, held: Vec<Call>) -> Check {
+        self.prepare_call(end.node);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        process.machine.end_digest();
+        process.end_step();
+        self.check(end, held)
+    }
+
+    pub(crate) fn saved_aside(&mut self, end: End) -> Check {
+        self.prepare_call(end.node);
+        if let Some(process) = self.process(end)
+            && let Some(save) = process.snapshot.take()
+        {
+            process.snapshot = process.machine.executor().save_snapshot(*save, &*process.files);
+            if process.snapshot.is_some() {
+                let pause = self.rng.millis(5, 100);
+                self.after(pause, Event::SavedAside(end));
+            }
+        }
+        self.check_calls(end)?;
+        self.work(end)
+    }
+
+    /// Checks the node's calls to its application, and delivers the resulting events to the loop.
+    pub(crate) fn check_calls(&mut self, end: End) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let calls = process.machine.take_calls();
+        self.check(end, calls)
+    }
+
+    fn check(&mut self, end: End, calls: Vec<Call>) -> Check {
+        for call in calls {
+            self.checker.called(end.node, &call)?;
+            self.watch_call(end, &call)?;
+            match call {
+                Call::Loaded(_) => {}
+                Call::Answered(vote, cookies, _) => self.answered(end, &vote, &cookies)?,
+                Call::Finished(vote, state) => {
+                    let (node, decree) = (end.node, vote.decree());
+                    self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
+                    self.trace.note(
+                        self.now,
+                        &[8, node as u64, decree.0, state.map_or(0, |(_, digest)| digest[1])],
+                        || format!("node {node} executes {decree}: {} requests", vote.request_count()),
+                    );
+                }
+                Call::Notified(notification) => self.notified(end, notification)?,
+                Call::Posted(event, true) => {
+                    if let EngineEvent::Saved(outcome) = event {
+                        self.saved(end, outcome)?;
+                    }
+                    self.give(end, event);
+                }
+                Call::Posted(event, false) => {
+                    if let Some(process) = self.process(end) {
+                        process.mailbox.push(NodeEvent::Engine(event));
+                    }
+                }
+                Call::Stop(reason) => self.ask_to_stop(end, reason),
+            }
+        }
+        self.watch_alarm(end);
+        self.answer_reads(end)
+    }
+
+    fn answered(&mut self, end: End, vote: &Vote, cookies: &[Cookie]) -> Check {
+        for (Cookie(token), request) in
+            cookies.iter().zip(vote.request_slices()).filter(|(cookie, _)| !cookie.is_none())
+        {
+            if let Some(process) = self.process(end)
+                && let Some(last) =
+                    process.last_request.filter(|last| token > last && !process.forwarded.contains(token))
+            {
+                let text = format!("node {} executes token {token} after its last request {last}", end.node);
+                return Err(Violation::new("PROTO-99", text));
+            }
+            self.checker.ended_well(end.node, *token, Some(request), vote.decree())?;
+        }
+        Ok(())
+    }
+
+    fn notified(&mut self, end: End, notification: Notification) -> Check {
+        let node = end.node;
+        match notification {
+            Notification::Abort(Cookie(token), why) => self.aborted(end, token, why)?,
+            Notification::AbortChange(Cookie(token), _) => self.checker.aborted(node, token)?,
+            Notification::Status(is_primary) => {
+                self.counts.promotions += u64::from(is_primary);
+                self.elected += u64::from(is_primary && !self.is_healed());
+                self.trace.note(self.now, &[9, node as u64, u64::from(is_primary)], || {
+                    format!("node {node} is primary: {is_primary}")
+                });
+            }
+            Notification::ConfigurationChanged(Cookie(token @ 1..)) => {
+                let Some(process) = self.process(end) else { return Ok(()) };
+                let (decree, number) =
+                    (process.state.progress.executed(), process.state.configuration.lock().number);
+                self.checker.ended_well(node, token, None, decree)?;
+                self.change_is_done(token, number);
+            }
+            Notification::ConfigurationChanged(_)
+            | Notification::PrimaryRecovered
+            | Notification::StateSaved(_)
+            | Notification::StateCopied(_) => {}
+        }
+        Ok(())
+    }
+
+    fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
+        let (node, known) = (end.node, &self.nodes[end.node]);
+        let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
+        // The save may have been due before the application failed, or before a repair brought a later state.
+        let is_excused = |process: &Process| {
+            process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
+        };
+        // A checkpoint that waits for an agreed digest is abandoned when the next one is due [V7-58].
+        let gives_way = |process: &Process| {
+            process.state.order.lock().stands_at_save() || process.node.difference().is_some()
+        };
+        let is_too_old = |process: &Process| {
+            process.state.failure().is_some_and(|why| why.starts_with("the set has version"))
+        };
+        let may_fail = may_fail
+            || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
+            || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
+            || known.build.flaw.is_some()
+            || self.has_digest_failed_proof(node)
+            || known.process.as_ref().is_some_and(is_too_old)
+            || ((self.course.is_open() || known.has_refused)
+                && known.process.as_ref().is_some_and(is_excused));
+        self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
+        match outcome {
+            SaveOutcome::Done { decree, .. } => {
+                self.counts.saved += 1;
+                self.verify_checkpoint(end, decree)
+            }
+            SaveOutcome::Failed if !may_fail => {
+                Err(Violation::new("XFER-34", format!("node {node} fails to save")))
+            }
+            SaveOutcome::Failed | SaveOutcome::Refused => Ok(()),
+        }
+    }
+
+    pub(crate) fn disk_is_faulty(&self, node: usize) -> bool {
+        let conditions = &self.nodes[node].conditions;
+        conditions.full_disk > self.now || conditions.broken.is_some()
+    }
+
+    pub(crate) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
+        self.note_new_checkpoint(end, decree);
+        let (node, is_mixed_up) = (end.node, self.is_mixed_up());
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let mut reader = CheckpointReader::open(
+            &**process.files.directory().disk(),
+            &process.files.checkpoint_path(decree),
+        )
+        .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
+        let digest = match StoredPosition::pointer_in(&mut reader) {
+            Ok(Some(_)) if is_mixed_up => return Ok(()),
+            // This checkpoint only points to a state on disk, so the history supplies the digest.
+            Ok(Some(pointer)) => self.checker.history.state_after(pointer.decree),
+            _ if reader.header().state_saved => process.machine.digest_of(&mut reader),
+            // The checkpoint that records the first members holds no state [STOR-52].
+            _ => Some(App::default().digest()),
+        };
+        self.checker.checkpoint(node, decree, &reader, digest)
+    }
+}

@@ -1,0 +1,370 @@
+//! The clients: their requests, their reads, and the alarms of a service.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::network::End;
+use super::service::{WriteAttempt, with_payload, without_version};
+use super::{Check, Event, Phase, World};
+use crate::checks::checker::Violation;
+use crate::faults::belonging::{SECOND_SET_REQUEST, State};
+use crate::plan::member;
+use rsl_core_node::replicated::Failure;
+use rsl_core_node::{Cookie, Grouping, Refused};
+use rsl_core_protocol::engine::{Command, Event as EngineEvent, ReadToken, Request, RequestToken, Write};
+use rsl_core_protocol::types::Decree;
+
+/// A client that is told to try again does so after this time.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// The call by which a client submits a payload to a service on the core of `Replicated`.
+#[derive(Clone, Copy)]
+pub(crate) enum Way {
+    Plain,
+    MaybeOnce,
+    Anywhere(Duration),
+}
+
+/// What a consistent read must see, as of its beginning.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadFloor {
+    /// The last decree that any replica had executed.
+    decree: Decree,
+    /// The state after the last acknowledged request. It takes the place of the decree after a slip.
+    state: State,
+}
+
+impl World<'_> {
+    /// The replicas that take requests, without a twin and a second set.
+    pub(crate) fn open(&self) -> Vec<End> {
+        let nodes = self.nodes[..self.plan.size()].iter().enumerate();
+        nodes
+            .filter(|(_, node)| {
+                node.process.as_ref().is_some_and(|process| process.state.request_queue.is_open())
+            })
+            .map(|(index, node)| End { node: index, incarnation: node.incarnation })
+            .collect()
+    }
+
+    pub(crate) fn client(&mut self) -> Check {
+        if matches!(
+            self.phase,
+            Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_) | Phase::Done
+        ) {
+            return Ok(());
+        }
+        self.read()?;
+        let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
+        let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
+        self.after(pause, Event::Client);
+        if !self.is_healed()
+            && (!self.rng.chance(self.plan.writes) || self.do_clients_wait() || self.now < self.quiet_until)
+        {
+            return Ok(());
+        }
+        self.write_at_strangers()?;
+        let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
+        let node = self.rng.index(self.plan.size());
+        // After the healing, the clients know who the members are.
+        let is_called = !self.is_healed()
+            || if self.is_mixed_up() {
+                self.account.members.contains(member(node))
+            } else {
+                self.checker.history.members().contains(&member(node))
+            };
+        let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node) && is_called;
+        if let Some(end) = self.end(node).filter(|_| forwards) {
+            let delay = self.plan.settings.election_delay;
+            let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
+            for _ in 0..count {
+                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { break };
+                self.forward(end, request, timeout);
+            }
+            return Ok(());
+        }
+        let open = self.open();
+        let stray = !self.is_healed() && self.rng.chance(20);
+        let target = if stray { self.end(node) } else { (!open.is_empty()).then(|| self.rng.pick(&open)) };
+        let Some(end) = target else { return Ok(()) };
+        if count > 1 && count.is_multiple_of(3) && !self.plan.node.skips_batching {
+            return self.submit_many(end, count);
+        }
+        for _ in 0..count {
+            let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
+            let Some(request) = self.request(end, Way::MaybeOnce)? else { break };
+            self.submit(end, request, grouping);
+        }
+        Ok(())
+    }
+
+    /// A twin and the members of a second set have clients of their own.
+    fn write_at_strangers(&mut self) -> Check {
+        for node in self.plan.size()..self.nodes.len() {
+            let Some(end) = self.end(node) else { continue };
+            if self.process(end).is_some_and(|process| process.state.request_queue.is_open()) {
+                let mut payload = self.payload();
+                if self.network.addresses.set_of(node) > 0 {
+                    payload = [SECOND_SET_REQUEST.as_bytes(), &payload].concat();
+                }
+                if let Some(request) = self.envelope(end, payload, Way::Plain)? {
+                    self.submit(end, request, Grouping::Batched);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits requests to a machine at once, each for a vote of its own.
+    pub(crate) fn submit_burst(&mut self, node: usize, count: u64) -> Check {
+        let Some(end) = self.end(node) else { return Ok(()) };
+        for _ in 0..count {
+            let Some(request) = self.request(end, Way::Plain)? else { break };
+            self.submit(end, request, Grouping::Exclusive);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn can_forward(&self, node: usize) -> bool {
+        self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
+    }
+
+    /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few clocks to set its time.
+    pub(crate) fn request(&mut self, end: End, way: Way) -> Result<Option<Bytes>, Violation> {
+        let payload = self.payload();
+        self.envelope(end, payload, way)
+    }
+
+    fn payload(&mut self) -> Vec<u8> {
+        self.requests += 1;
+        let share =
+            if self.network.is_narrow(self.now) { 200 } else { 30 * u64::from(self.plan.long_requests) };
+        let longest = if self.rng.chance(share) { 20_000 } else { 200 };
+        let mut payload = format!("request {} ", self.requests).into_bytes();
+        payload.resize(payload.len() + self.rng.index(longest), b'x');
+        payload
+    }
+
+    fn envelope(&mut self, end: End, mut payload: Vec<u8>, way: Way) -> Result<Option<Bytes>, Violation> {
+        let process = self.nodes[end.node].process.as_ref();
+        let Some((service, process)) =
+            process.and_then(|process| Some((process.machine.service()?, process)))
+        else {
+            return Ok(Some(payload.into()));
+        };
+        let (population, local) = (&mut self.checker.population, process.clock.shows(self.now));
+        let Some(time) = population.admit(service, (end.node, self.now, local), &mut payload)? else {
+            return Ok(None);
+        };
+        let at =
+            WriteAttempt { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
+        match way {
+            Way::Plain => Ok(population.plain(at)),
+            Way::MaybeOnce => population.write(at, process.state.is_primary_as_told()),
+            Way::Anywhere(timeout) => population.forward(at, self.requests, timeout),
+        }
+        .map(Some)
+    }
+
+    /// Submits the newest request to a replica. Returns whether the replica accepts it.
+    pub(crate) fn submit(&mut self, end: End, payload: Bytes, grouping: Grouping) -> bool {
+        let (token, skips_batching) = (self.requests, self.plan.node.skips_batching);
+        let Some(process) = self.process(end) else { return false };
+        if skips_batching {
+            let (exclusive, last_decree) = (grouping != Grouping::Batched, grouping == Grouping::LastDecree);
+            self.command(
+                end,
+                Command::Replicate(vec![Request {
+                    payload,
+                    token: RequestToken(token),
+                    exclusive,
+                    last_decree,
+                }]),
+            );
+        } else if process.state.request_queue.submit(payload, Cookie(token), grouping).is_err() {
+            return false;
+        } else if process.state.request_queue.is_due() {
+            self.wake_soon(end);
+        }
+        self.checker.issued(end.node, token);
+        true
+    }
+
+    /// Submits requests as `write_many` does: the replica accepts all of them or none.
+    fn submit_many(&mut self, end: End, count: u64) -> Check {
+        let mut requests = Vec::new();
+        for _ in 0..count {
+            let Some(request) = self.request(end, Way::Plain)? else { break };
+            requests.push((request, Cookie(self.requests)));
+        }
+        let tokens: Vec<u64> = requests.iter().map(|(_, cookie)| cookie.0).collect();
+        let Some(process) = self.process(end) else { return Ok(()) };
+        if process.state.request_queue.submit_all(requests).is_ok() {
+            if process.state.request_queue.is_due() {
+                self.wake_soon(end);
+            }
+            tokens.into_iter().for_each(|token| self.checker.issued(end.node, token));
+        }
+        Ok(())
+    }
+
+    /// Asks a primary to step down, after the requests that it has accepted.
+    pub(crate) fn relinquish(&mut self, end: End) {
+        if self.process(end).is_some_and(|process| process.state.request_queue.relinquish()) {
+            self.wake_soon(end);
+        }
+    }
+
+    /// Submits the newest request to any member, which forwards it to the primary.
+    pub(crate) fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
+        let (token, until) = (self.requests, self.now + timeout);
+        let Some(process) = self.process(end) else { return };
+        let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
+        if process.state.forward(write).is_ok() {
+            process.forwarded.insert(token);
+            if process.state.request_queue.is_due() {
+                self.wake_soon(end);
+            }
+            self.checker.issued(end.node, token);
+        }
+    }
+
+    /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has accepted it.
+    pub(crate) fn submit_special(&mut self, start: &[u8], argument: &[u8]) -> bool {
+        let open = self.open();
+        if open.is_empty() {
+            return false;
+        }
+        let end = self.rng.pick(&open);
+        self.requests += 1;
+        let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
+        // A violation about a wrong time is dropped here, because an ordinary request will reveal it too.
+        let request = self.envelope(end, payload, Way::Plain).ok().flatten();
+        request.is_some_and(|request| self.submit(end, request, Grouping::Batched))
+    }
+
+    /// Handles a request that ends without an answer. The core of `Replicated` decides whether it is sent again.
+    pub(crate) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
+        if Cookie(token).is_none() {
+            // It was a request of the library itself.
+            return Ok(());
+        }
+        if let Some(left) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
+            self.after(RETRY_DELAY, Event::Retry(end, token, left));
+        }
+        self.checker.aborted(end.node, token)
+    }
+
+    pub(crate) fn retry(&mut self, end: End, failed: u64, timeout: Duration) {
+        let payload = without_version(self.payload());
+        let request = self.checker.population.retry(failed, self.requests, &payload);
+        self.forward(end, request, timeout);
+    }
+
+    /// Wakes the alarm thread if the time of the alarm has changed.
+    pub(crate) fn watch_alarm(&mut self, end: End) {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return };
+        if process.machine.service().is_some_and(|service| service.alarm_has_changed()) {
+            process.alarm_at = now;
+            self.at(now, Event::Alarm(end, now));
+        }
+    }
+
+    /// Runs the alarm thread, unless a later change of the alarm has superseded the wake-up at `planned`.
+    pub(crate) fn ring_alarm(&mut self, end: End, planned: rsl_core_protocol::types::Instant) {
+        let (now, wall) = (self.now, self.checker.population.wall_time(end.node, self.now));
+        let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
+        let Some(service) = process.machine.service() else { return };
+        let time = process.state.service.time(wall, process.clock.shows(now));
+        let (request, pause) = service.poll_alarm(time, process.state.request_queue.is_open());
+        process.alarm_at = now + pause;
+        self.after(pause, Event::Alarm(end, now + pause));
+        if let Some(request) = request {
+            let mut payload = self.payload();
+            if self.network.addresses.set_of(end.node) > 0 {
+                // The beginning of a request tells the checks which set has written it.
+                payload[..SECOND_SET_REQUEST.len()].copy_from_slice(SECOND_SET_REQUEST.as_bytes());
+            }
+            let request = with_payload(&request, &payload);
+            self.submit(end, request, Grouping::Batched);
+        }
+    }
+
+    /// A client reads from a random replica, if that is not older than what the client has seen. The state must match the history. The
+    /// client may also begin a consistent read [PROTO-180] [PROTO-183].
+    fn read(&mut self) -> Check {
+        let node = self.rng.index(self.nodes.len());
+        let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };
+        let local = process.clock.shows(self.now);
+        if process.state.progress.is_readable(Decree::ZERO, false) && process.state.failure().is_none() {
+            let (decree, digest) = process.machine.view().ok_or_else(|| {
+                Violation::new("PROTO-183", format!("node {node} lets a reader see a state that it lacks"))
+            })?;
+            self.counts.reads += u64::from(self.checker.read(node, decree, digest)?);
+        }
+        if process.state.progress.is_current(|| local) {
+            self.check_read(node, self.read_floor())?;
+        }
+        if self.rng.chance(self.plan.reads) && !self.is_legacy(node) {
+            self.begin_read(end);
+        }
+        Ok(())
+    }
+
+    fn read_floor(&self) -> ReadFloor {
+        ReadFloor { decree: self.checker.history.last_executed(), state: self.account.acknowledged_state() }
+    }
+
+    /// Begins a consistent read, which must see every decree that any replica has executed so far.
+    pub(crate) fn begin_read(&mut self, end: End) {
+        self.consistent_reads += 1;
+        let read = ReadToken(self.consistent_reads);
+        let seen = self.read_floor();
+        if let Some(process) = self.process(end) {
+            process.reads.insert(read, seen);
+        }
+        self.give(end, EngineEvent::Read(read));
+    }
+
+    /// Checks the read index that a replica has found for its reads up to `last`.
+    pub(crate) fn index_reads(&mut self, end: End, ReadToken(last): ReadToken, decree: Decree) -> Check {
+        let is_mixed_up = self.is_mixed_up();
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let later = process.reads.split_off(&ReadToken(last + 1));
+        for seen in std::mem::replace(&mut process.reads, later).into_values() {
+            if decree < seen.decree && !is_mixed_up {
+                let text = format!("node {}: a read at {decree}, when {} was known", end.node, seen.decree);
+                return Err(Violation::new("consistent reads", text));
+            }
+            process.indexed_reads.push_back((decree, seen));
+        }
+        self.answer_reads(end)
+    }
+
+    /// Answers the consistent reads whose read index the node reports as executed.
+    pub(crate) fn answer_reads(&mut self, end: End) -> Check {
+        while let Some(process) = self.process(end)
+            && let Some((_, seen)) =
+                process.indexed_reads.pop_front_if(|(at, _)| process.state.progress.is_readable(*at, true))
+        {
+            self.counts.consistent += 1;
+            self.check_read(end.node, seen)?;
+        }
+        Ok(())
+    }
+
+    fn check_read(&mut self, node: usize, floor: ReadFloor) -> Check {
+        let process = self.nodes[node].process.as_ref();
+        let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
+            return Ok(());
+        };
+        let seen = floor.decree;
+        let checked = match process.machine.view() {
+            Some(view) if self.is_mixed_up() => return self.check_read_after_slip(node, view, floor.state),
+            Some((decree, digest)) if decree >= seen => self.checker.history.is_state_after(decree, digest),
+            view => Err(format!("it sees {view:?}, when {seen} was known")),
+        };
+        checked.map_err(|text| Violation::new("consistent reads", format!("a read at node {node}: {text}")))
+    }
+}

@@ -1,0 +1,295 @@
+//! Faults that a correct disk never has: stored bytes change, pages land in the wrong place, or the later pages
+//! of a write arrive without the earlier ones.
+//!
+//! Only damage that a reader can detect is injected. The file formats cannot detect these cases, for legacy replicas or for ours: the last
+//! record of a log is gone; the header of a checkpoint, which has no checksum, is changed; an older Prepare replaces a Prepare; the
+//! previous vote replaces the last vote of a log (a Prepare after it may be for a decree that was not accepted yet).
+
+use std::path::Path;
+
+use super::{Content, Rng, SimDisk, State};
+use crate::world::process::{DIRECTORY, JOURNAL};
+use rsl_core_protocol::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
+
+pub(super) const PAGE_SIZE: usize = 512;
+const _: () = assert!(PAGE_SIZE as u64 == PAGE, "the unit of the log format");
+
+/// How a stored page goes bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// One bit is flipped.
+    Flip,
+    /// The page is all zeroes: the sector was replaced, or the write never arrived.
+    Zero,
+    /// The page holds data that was meant for another place.
+    Misdirected,
+    /// One bit is flipped in a small file of the directory, such as `promise.dat` or `journal.dat`.
+    SmallFile,
+    /// One bit is flipped in the header of a journal file.
+    Journal,
+}
+
+impl Harm {
+    pub(crate) const ALL: [Harm; 5] =
+        [Harm::Flip, Harm::Zero, Harm::Misdirected, Harm::SmallFile, Harm::Journal];
+}
+
+/// Something that is wrong with a file.
+#[derive(Clone, Debug)]
+pub(super) enum Wound {
+    /// After the offset `synced`, some pages are missing although later ones are present.
+    Holes { file: usize, synced: usize },
+    /// A page is not as it was stored.
+    Page { file: usize, offset: usize, good: Vec<u8>, bad: Vec<u8> },
+}
+
+/// A range of a file that may be damaged: a record, the body of a checkpoint, or the start of another file.
+struct Target {
+    file: usize,
+    offset: usize,
+    length: usize,
+    /// The decree, if the range is a vote that a page of another vote may overwrite.
+    vote: Option<u64>,
+}
+
+/// Zeroes some of the pages that have survived after `synced`, but never the last one. Returns whether it has zeroed any.
+pub(super) fn tear(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
+    let first = synced.next_multiple_of(PAGE_SIZE);
+    let mut torn = false;
+    for at in (first..content.durable.len()).step_by(PAGE_SIZE) {
+        if at + PAGE_SIZE < content.durable.len() && rng.chance(300) {
+            content.durable[at..at + PAGE_SIZE].fill(0);
+            torn = true;
+        }
+    }
+    content.live.clone_from(&content.durable);
+    torn
+}
+
+fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
+    content.durable[offset..offset + page.len()].copy_from_slice(page);
+    content.live[offset..offset + page.len()].copy_from_slice(page);
+}
+
+/// Every record but the last. A misdirected write is detectable only in a vote that another vote follows.
+fn records(content: &Content, file: usize) -> Vec<Target> {
+    let (mut targets, mut last_vote) = (Vec::new(), None);
+    let Ok(mut scanner) = LogScanner::new(&content.durable[..]) else { return targets };
+    while let Ok(Step::Record { offset, record }) = scanner.step() {
+        let vote = match &record {
+            Record::Vote(vote) => {
+                last_vote = Some(targets.len());
+                Some(vote.decree().0)
+            }
+            Record::Prepare(_) | Record::Decision(_) => None,
+        };
+        let length = record.encode().map_or(0, |bytes| bytes.len());
+        targets.push(Target { file, offset: super::to_usize(offset), length, vote });
+    }
+    targets.pop();
+    if let Some(last) = last_vote.and_then(|at| targets.get_mut(at)) {
+        last.vote = None;
+    }
+    targets
+}
+
+/// The blocks of a checkpoint, which have checksums from version 4 on.
+fn body(content: &Content, file: usize) -> Option<Target> {
+    let version = u16::from_le_bytes(*content.durable.first_chunk()?);
+    let header = u32::from_le_bytes(*content.durable.get(2..)?.first_chunk()?);
+    let offset = usize::try_from(header).ok()?;
+    let length = content.durable.len().checked_sub(offset).filter(|length| *length > 0)?;
+    (version >= 4).then_some(Target { file, offset, length, vote: None })
+}
+
+/// Whether a file has a name, and is not set aside.
+fn is_used(state: &State, id: usize) -> bool {
+    state
+        .names
+        .iter()
+        .any(|(path, file)| *file == id && path.extension().is_none_or(|end| end != "unreachable"))
+}
+
+impl SimDisk {
+    /// The next power failure may leave holes.
+    pub(crate) fn allow_holes(&self, allow: bool) {
+        self.condition.lock().holes = allow;
+    }
+
+    /// Damages a stored page. Returns a description, or `None` if there was nothing to damage.
+    pub(crate) fn harm(&self, harm: Harm, rng: &mut Rng) -> Option<String> {
+        self.harm_among(harm, |_| true, rng)
+    }
+
+    /// Like [`harm`](Self::harm), but spares the logs and checkpoints that `may_hit` does not allow.
+    pub(crate) fn harm_among(
+        &self,
+        harm: Harm,
+        may_hit: impl Fn(FileName) -> bool,
+        rng: &mut Rng,
+    ) -> Option<String> {
+        let state = &mut *self.state();
+        let mut targets = Vec::new();
+        for (path, &file) in &state.durable_names {
+            let content = &state.files[file];
+            if content.durable != content.live {
+                continue;
+            }
+            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let start = |length: usize| Target {
+                file,
+                offset: 0,
+                length: length.min(content.durable.len()),
+                vote: None,
+            };
+            match FileName::parse(&name).filter(|name| may_hit(*name)) {
+                _ if harm == Harm::SmallFile => {
+                    targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
+                }
+                _ if harm == Harm::Journal => targets.extend(path.starts_with(JOURNAL).then(|| start(16))),
+                Some(FileName::Log(_)) => targets.extend(records(content, file)),
+                Some(FileName::Checkpoint(_)) if harm == Harm::Flip => targets.extend(body(content, file)),
+                _ => {}
+            }
+        }
+        targets.retain(|target| target.length > 0 && (harm != Harm::Misdirected || target.vote.is_some()));
+        let target = targets.get(rng.index(targets.len()))?;
+        let at = target.offset + rng.index(target.length);
+        let content = &state.files[target.file];
+        let bytes = &content.durable;
+        let (offset, good, bad) = match harm {
+            Harm::Flip | Harm::SmallFile | Harm::Journal => {
+                (at, vec![bytes[at]], vec![bytes[at] ^ (1 << rng.below(8))])
+            }
+            Harm::Zero | Harm::Misdirected => {
+                let offset = at - (at - target.offset) % PAGE_SIZE;
+                let good = bytes.get(offset..offset + PAGE_SIZE)?.to_vec();
+                let bad = if harm == Harm::Zero {
+                    vec![0; PAGE_SIZE]
+                } else {
+                    let other = &targets[rng.index(targets.len())];
+                    let page = state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?;
+                    // Another vote for the same decree would look like a superseded vote, so no reader could detect it.
+                    (other.vote != target.vote).then(|| page.to_vec())?
+                };
+                (offset, good, bad)
+            }
+        };
+        if good == bad {
+            return None;
+        }
+        let file = target.file;
+        let text = format!("{harm:?} of file {file} at {offset}");
+        put_page(&mut state.files[file], offset, &bad);
+        self.condition.lock().has_been_harmed = true;
+        self.condition.lock().wounds.push(Wound::Page { file, offset, good, bad });
+        Some(text)
+    }
+
+    /// An operator cuts off the bytes after the last good record of each log, which keep a legacy replica from starting. Returns
+    /// whether there were any [HARD-33] [HARD-367].
+    pub(crate) fn cut_remains(&self) -> bool {
+        let state = &mut *self.state();
+        let mut cut = false;
+        for (path, &file) in &state.names {
+            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let Some(FileName::Log(_)) = FileName::parse(&name) else { continue };
+            let content = &mut state.files[file];
+            let Ok(mut scanner) = LogScanner::new(&content.live[..]) else { continue };
+            let end = loop {
+                match scanner.step() {
+                    Ok(Step::Record { .. }) => {}
+                    Ok(Step::End(end)) if matches!(end.tail, Tail::PartialPage { .. }) => {
+                        break Some(end.offset);
+                    }
+                    Ok(Step::End(_)) => break None,
+                    Err(fault) => break Some(fault.offset),
+                }
+            };
+            if let Some(end) = end {
+                content.live.truncate(super::to_usize(end));
+                content.durable.clone_from(&content.live);
+                cut = true;
+            }
+        }
+        cut
+    }
+
+    /// Whether the disk has damage that a replica may find.
+    pub(crate) fn is_wounded(&self) -> bool {
+        !self.condition.lock().wounds.is_empty()
+    }
+
+    /// Whether a stored page has ever gone bad, or a power failure has left holes.
+    pub(crate) fn has_been_harmed(&self) -> bool {
+        self.condition.lock().has_been_harmed
+    }
+
+    /// Whether a file that is still in use has a bad page.
+    pub(crate) fn has_damaged_file(&self) -> bool {
+        self.has_bad_page(is_used)
+    }
+
+    /// Whether this file of the member directory has a bad page.
+    pub(crate) fn is_damaged(&self, name: FileName) -> bool {
+        let path = Path::new(DIRECTORY).join(name.to_string());
+        self.has_bad_page(|state, file| state.names.get(&path) == Some(&file))
+    }
+
+    fn has_bad_page(&self, counts: impl Fn(&State, usize) -> bool) -> bool {
+        let state = self.state();
+        self.condition.lock().wounds.iter().any(|wound| match wound {
+            Wound::Page { file, offset, bad, .. } => {
+                counts(&state, *file) && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
+            }
+            Wound::Holes { .. } => false,
+        })
+    }
+
+    /// Whether a power failure has left holes, and nothing else is damaged.
+    pub(crate) fn has_only_holes(&self) -> bool {
+        let wounds = &self.condition.lock().wounds;
+        !wounds.is_empty() && wounds.iter().all(|wound| matches!(wound, Wound::Holes { .. }))
+    }
+
+    /// After a successful start, forgets the holes, which are cut off, and the damage of files that are gone.
+    pub(crate) fn forget_past_damage(&self) {
+        let state = self.state();
+        self.condition.lock().wounds.retain(|wound| match wound {
+            // A power failure may bring a deleted file back.
+            Wound::Page { file, .. } => is_used(&state, *file) || state.names != state.durable_names,
+            Wound::Holes { .. } => false,
+        });
+    }
+
+    /// Undoes the damage in the files that are still in use. Returns false if a damaged file is gone or set aside.
+    pub(crate) fn repair(&self) -> bool {
+        let state = &mut *self.state();
+        let mut is_whole = true;
+        // The last damage first: a page may have been damaged twice.
+        for wound in std::mem::take(&mut self.condition.lock().wounds).into_iter().rev() {
+            match wound {
+                Wound::Holes { file, synced } => {
+                    let content = &mut state.files[file];
+                    // A journal may have filled the first holes.
+                    let is_hole =
+                        |at: &usize| content.durable[*at..].iter().take(PAGE_SIZE).all(|byte| *byte == 0);
+                    let hole = (synced.next_multiple_of(PAGE_SIZE)..content.durable.len())
+                        .step_by(PAGE_SIZE)
+                        .find(is_hole);
+                    content.durable.truncate(hole.unwrap_or(usize::MAX));
+                    content.live.clone_from(&content.durable);
+                }
+                Wound::Page { file, offset, good, bad } => {
+                    is_whole &= is_used(state, file);
+                    let content = &mut state.files[file];
+                    let same = |bytes: &[u8]| bytes.get(offset..offset + bad.len()) == Some(&bad[..]);
+                    if same(&content.durable) && same(&content.live) {
+                        put_page(content, offset, &good);
+                    }
+                }
+            }
+        }
+        is_whole
+    }
+}

@@ -1,0 +1,173 @@
+//! The end of a replica's process: an orderly stop, or a crash.
+
+use std::time::Duration;
+
+use super::disk::Crash;
+use super::network::End;
+use super::process::Work;
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::checks::written::Written;
+use crate::plan::member;
+use rsl_core_node::{Due, Step};
+use rsl_core_protocol::engine::StopReason;
+
+impl World<'_> {
+    /// Another thread asks the loop to end the replica.
+    pub(crate) fn ask_to_stop(&mut self, end: End, reason: StopReason) {
+        if let Some(process) = self.process(end) {
+            process.stop.get_or_insert(reason);
+            self.wake_soon(end);
+        }
+    }
+
+    /// Stops a replica in an orderly way: finishes its remaining work, and schedules its restart.
+    pub(crate) fn stop(&mut self, end: End, reason: &StopReason) -> Check {
+        let node = end.node;
+        self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
+        let mut down = self.rng.millis(10, 1_000);
+        match reason {
+            // A known assertion failure of the legacy library, which a HARD clause describes. The process dies and is restarted.
+            StopReason::Panicked(text) if self.is_legacy(node) && text.contains("HARD-") => {
+                self.counts.legacy_deaths += 1;
+                self.excuse(Excuse::LegacyBug, "needless stop");
+                let down = self.rng.millis(10, 2_000);
+                self.crash(node, Crash::Kill, down);
+                return Ok(());
+            }
+            StopReason::CheckpointCopied => self.counts.reloads += 1,
+            StopReason::Relinquished => {
+                self.counts.relinquished += 1;
+                self.nodes[node].last_stop = self.rng.chance(500).then(|| reason.clone());
+            }
+            StopReason::Unloaded => self.counts.unloaded += 1,
+            // The legacy library fails an assertion when it cannot write its log.
+            StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(end, why),
+            StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
+            StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
+            StopReason::ApplicationFailed(why) if self.nodes[node].build.may_end_with(why) => {
+                self.note_service_end(node, why)?
+            }
+            _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),
+        }
+        let (now, mut actions) = (self.now, Vec::new());
+        let Some(process) = self.process(end) else { return Ok(()) };
+        // The mailbox may hold requests that have bypassed the batching, and each of them needs an answer.
+        for event in std::mem::take(&mut process.mailbox) {
+            process.node.handle(process.clock.shows(now), event, &mut actions);
+        }
+        process.node.end(process.clock.shows(now), reason, &mut actions);
+        self.perform(end, actions)?;
+        // A stop does not wait for a disk that hangs, so some stops leave their writes unfinished.
+        if self.rng.chance(700) {
+            while let Some(Ok(_)) = self.end_write(end)? {
+                self.begin_write(end)?;
+            }
+            if let Some(process) = self.process(end) {
+                // If the disk is broken, the next start cleans up the log instead.
+                let _ = process.log.close(process.files.directory());
+            }
+        }
+        self.make_last_calls(end)?;
+        self.crash(node, Crash::Kill, down);
+        Ok(())
+    }
+
+    /// Completes what the execution thread has begun.
+    fn finish_work(&mut self, end: End) -> Check {
+        loop {
+            match self.process(end).and_then(|process| process.work.take()) {
+                Some(Work::Step(step)) => self.perform_step(end, step)?,
+                Some(Work::Digest(held)) => self.end_digest(end, held)?,
+                Some(Work::Copy(_)) | None => return Ok(()),
+            }
+        }
+    }
+
+    /// Runs the remaining execution steps, and delivers the last notifications.
+    fn make_last_calls(&mut self, end: End) -> Check {
+        self.finish_work(end)?;
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let state = std::sync::Arc::clone(&process.state);
+        state.order.lock().engine_gone(&state);
+        state.order.lock().stop(&state);
+        while !self.dies(end) {
+            let due = state.order.lock().next(&state);
+            match due {
+                Due::Step(step) => self.perform_step(end, step).and_then(|()| self.finish_work(end))?,
+                Due::Notifications => {}
+                Due::CopyState | Due::Nothing => {
+                    return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));
+                }
+                Due::End => {
+                    state.close_notes();
+                    let last = state.order.lock().take_last(&state);
+                    if let Some(process) = self.process(end) {
+                        process.machine.executor().deliver(last);
+                    }
+                    return self.check_calls(end).and_then(|()| self.checker.ended(end.node));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a process. A write in progress may reach the disk in part. After the healing, the node is down for a second at most.
+    pub(crate) fn crash(&mut self, node: usize, crash: Crash, down: Duration) {
+        self.keep_down(node, crash, if self.is_healed() { down.min(Duration::from_secs(1)) } else { down });
+    }
+
+    /// Like [`crash`](Self::crash), but the node stays down for all of `down` even after the healing.
+    pub(crate) fn keep_down(&mut self, node: usize, crash: Crash, down: Duration) {
+        let Some(end) = self.end(node) else { return };
+        self.checker.history.ended(member(node));
+        let known = &mut self.nodes[node];
+        let Some(mut process) = known.process.take() else { return };
+        if self.rng.chance(700) {
+            if process.write.is_some() {
+                known.disk.arm(self.rng.below(6));
+                let _ = process.log.flush();
+            } else if let Some(Work::Step(save @ Step::Save(..))) = process.work.take() {
+                known.disk.arm(self.rng.below(12));
+                process.machine.executor().perform(save, &*process.files, process.machine.now.get());
+            } else if let Some(save) = process.snapshot.take() {
+                known.disk.arm(self.rng.below(12));
+                process.machine.executor().save_snapshot(*save, &*process.files);
+            }
+        }
+        // Even a kill can lose unsynced writes, because a store may buffer them in its process.
+        if crash == Crash::Power || self.rng.chance(500) {
+            known.store.crash(&mut self.rng);
+        }
+        drop(process);
+        if known.conditions.broken.take().is_some() {
+            known.disk.set_broken(false);
+        }
+        known.disk.crash(crash, &mut self.rng);
+        if crash == Crash::Power {
+            known.written = Written::default();
+        }
+        self.network.ended(end);
+        self.end_contacts(node);
+        if crash == Crash::Kill {
+            for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
+                let pause = self.rng.millis(0, 20);
+                self.after(pause, Event::Closed(other, node));
+            }
+        }
+        self.counts.crashes += 1;
+        self.trace
+            .note(self.now, &[14, node as u64], || format!("node {node} is gone ({crash:?}) for {down:?}"));
+        self.start_after(node, down);
+    }
+
+    /// Schedules the start of a node. Another fault may follow there, because a machine that has failed is likely to fail again.
+    pub(crate) fn start_after(&mut self, node: usize, down: Duration) {
+        self.after(down, Event::Start(node));
+        if node < self.plan.size() && !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
+            let (pause, fault) = (self.rng.any_scale(down * 2), self.rng.index(self.plan.faults.len()));
+            self.after(pause, Event::Fault(fault, Some(node)));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Runs the node's procedures for a shutdown and for a transfer of the leadership, as `Replicated` does.
+
+use std::time::Duration;
+
+use super::network::End;
+use super::process::Process;
+use super::{Event, World};
+use rsl_core_node::replicated::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
+use rsl_core_protocol::engine::{Event as EngineEvent, Role, StopReason};
+use rsl_core_protocol::types::{Instant, MemberId};
+
+/// The pause between two steps of a procedure.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+#[derive(Debug)]
+pub(crate) enum Procedure {
+    Shutdown(Shutdown),
+    Transfer(LeaderTransfer),
+}
+
+/// The member `own` while it takes requests, or the primary that it follows.
+fn leader(process: &Process, own: MemberId) -> Option<MemberId> {
+    if process.state.request_queue.is_open() {
+        return Some(own);
+    }
+    let follows = process.state.progress.role() == Role::Secondary;
+    process.node.status().current_primary.filter(|primary| follows && *primary != own)
+}
+
+impl World<'_> {
+    /// One seed in four uses the procedures. The others make the single calls of the callback interface.
+    fn uses_procedures(&self, end: End) -> bool {
+        self.plan.seed % 4 == 1 && !self.is_legacy(end.node)
+    }
+
+    pub(crate) fn hand_over(&mut self, end: End, successor: MemberId) {
+        if self.uses_procedures(end) {
+            self.continue_procedure(end, self.now, Procedure::Transfer(LeaderTransfer::new(successor)));
+        } else {
+            self.give(end, EngineEvent::HandOver(successor));
+        }
+    }
+
+    pub(crate) fn shut_down(&mut self, end: End) {
+        if !self.uses_procedures(end) {
+            return self.unload(end);
+        }
+        let Some(process) = self.process(end) else { return };
+        let has_other_voters = process.state.configuration.lock().members.voters().count() > 1;
+        let shutdown = Shutdown::new(self.id_of(end.node), has_other_voters);
+        self.continue_procedure(end, self.now, Procedure::Shutdown(shutdown));
+    }
+
+    fn unload(&mut self, end: End) {
+        if let Some(process) = self.process(end) {
+            process.state.service.abandon();
+        }
+        self.ask_to_stop(end, StopReason::Unloaded);
+    }
+
+    /// Takes one step. A procedure belongs to a fault of the plan, so it ends when the faults do.
+    pub(crate) fn continue_procedure(&mut self, end: End, begun: Instant, mut procedure: Procedure) {
+        if self.is_healed() || self.course.is_calm {
+            return;
+        }
+        let elapsed = self.now.since(begun);
+        let own = self.id_of(end.node);
+        let has_open_writes = self.checker.open_requests(end.node).next().is_some();
+        let Some(process) = self.process(end) else { return };
+        let leader = leader(process, own);
+        let shown_leader = leader.filter(|leader| *leader != own || process.state.is_primary_as_told());
+        match &mut procedure {
+            Procedure::Shutdown(shutdown) => match shutdown.step(elapsed, leader, has_open_writes) {
+                ShutdownStep::Wait => {}
+                ShutdownStep::Relinquish => self.relinquish(end),
+                ShutdownStep::Unload => return self.unload(end),
+            },
+            Procedure::Transfer(transfer) => match transfer.step(elapsed, leader, shown_leader) {
+                TransferStep::Wait => {}
+                TransferStep::HandOver(successor) => self.give(end, EngineEvent::HandOver(successor)),
+                TransferStep::Done | TransferStep::TimedOut => return,
+            },
+        }
+        self.after(POLL_INTERVAL, Event::Procedure(end, begun, procedure));
+    }
+}

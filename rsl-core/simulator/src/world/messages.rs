@@ -1,0 +1,288 @@
+//! The messages of a process on their way out and in.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::addresses::protocol_address;
+use super::network::{Delivery, End, Network};
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use rsl_core_node::{Environment, NodeEvent};
+use rsl_core_protocol::engine::{
+    ConnectionId, Destination, Direction, Event as EngineEvent, Origin, PeerLink,
+};
+use rsl_core_protocol::types::{Instant, MemberId, Node};
+use rsl_core_protocol::wire::{Announcement, Message, encode_packet};
+
+/// The shortest time between two reports that a peer refuses connections.
+const MIN_REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a node reads in one turn.
+pub(crate) struct Sockets<'a> {
+    pub(crate) network: &'a Network,
+    pub(crate) end: End,
+    pub(crate) arrived: &'a mut Vec<NodeEvent>,
+    pub(crate) peers: &'a [Node],
+    pub(crate) announced: &'a BTreeSet<MemberId>,
+    pub(crate) last_send: &'a BTreeMap<MemberId, Instant>,
+    /// The clock of the process before it reads its sockets, and when it reads them. They differ after a freeze.
+    pub(crate) now: Instant,
+    pub(crate) read_at: Instant,
+    pub(crate) date: Duration,
+}
+
+impl Environment for Sockets<'_> {
+    fn receive(&mut self, events: &mut Vec<NodeEvent>) {
+        self.now = self.read_at;
+        events.append(self.arrived);
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn date(&self) -> Duration {
+        self.date
+    }
+
+    fn links(&self) -> Vec<PeerLink> {
+        links(self.network, self.end, self.peers, self.last_send)
+    }
+
+    fn has_legacy_peers(&self) -> bool {
+        self.peers
+            .iter()
+            .any(|peer| !self.announced.contains(&peer.id) && is_connected(self.network, self.end, peer))
+    }
+}
+
+fn is_connected(network: &Network, end: End, peer: &Node) -> bool {
+    network.addresses.find_member(end.node, peer).is_some_and(|node| network.is_connected(end, node))
+}
+
+fn links(
+    network: &Network,
+    end: End,
+    peers: &[Node],
+    last_send: &BTreeMap<MemberId, Instant>,
+) -> Vec<PeerLink> {
+    let link = |peer: &Node| PeerLink {
+        ip: peer.ip,
+        learn_port: peer.effective_learn_port(),
+        member: peer.id,
+        connected: is_connected(network, end, peer),
+        unsent: 0,
+        last_send: last_send.get(&peer.id).copied(),
+    };
+    peers.iter().map(link).collect()
+}
+
+impl World<'_> {
+    /// The peer that a running replica expects at the address of a machine.
+    pub(crate) fn peer_at(&self, end: End, node: usize) -> Option<MemberId> {
+        let process = self.nodes[end.node].process.as_ref().filter(|_| self.end(end.node) == Some(end))?;
+        Some(self.network.addresses.peer_at(end.node, &process.peers, node)?.id)
+    }
+
+    /// The machine that a replica reaches when it connects to one of its peers.
+    pub(crate) fn machine_of(&self, end: End, peer: MemberId) -> Option<usize> {
+        let peers = &self.nodes[end.node].process.as_ref()?.peers;
+        self.network.addresses.find_member(end.node, peers.iter().find(|known| known.id == peer)?)
+    }
+
+    /// Tells a replica that its connection to a machine is closed.
+    pub(crate) fn report_closed(&mut self, end: End, node: usize) {
+        if let Some(peer) = self.peer_at(end, node) {
+            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+        }
+    }
+
+    /// Tells a replica that nobody listens at the address of a peer.
+    fn report_refusal(&mut self, end: End, peer: MemberId) {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return };
+        if process.refused_at.get(&peer).is_none_or(|at| now.since(*at) >= MIN_REFUSAL_INTERVAL) {
+            process.refused_at.insert(peer, now);
+            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+        }
+        self.arrive(end, NodeEvent::Reset(peer));
+    }
+
+    pub(crate) fn links(&self, end: End) -> Vec<PeerLink> {
+        let process = self.nodes[end.node].process.as_ref();
+        process
+            .map(|process| links(&self.network, end, &process.peers, &process.last_send))
+            .unwrap_or_default()
+    }
+
+    /// Delivers an event to the sockets of a replica.
+    pub(crate) fn arrive(&mut self, end: End, event: NodeEvent) {
+        if let Some(process) = self.process(end) {
+            process.sockets.push(event);
+            self.wake_soon(end);
+        }
+    }
+
+    /// Checks a message that a replica sends, and hands it to the network.
+    pub(crate) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
+        self.checker.sent(end.node, message)?;
+        self.check_offer(end, message)?;
+        let Some(message) = &self.misreported(end, message) else { return Ok(()) };
+        let announcement = self.process(end).and_then(|process| Some(process.identity.as_ref()?.0));
+        if let Destination::Connection(connection) = to
+            && self.takes_answer(end, connection, message, announcement)
+        {
+            return Ok(());
+        }
+        let Ok(bytes) = message.encode_announcing(announcement.as_ref()) else {
+            self.trace.note(self.now, &[5], || format!("node {} cannot say {message:?}", end.node));
+            return Ok(());
+        };
+        let packet = encode_packet(&bytes).map_err(|error| Violation::new("WIRE-45", error.to_string()))?;
+        let mut sum = [0; 8];
+        sum.copy_from_slice(&packet[12..20]);
+        self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(sum)], || {
+            let (id, header) = (message.kind(), message.header());
+            let position = header.position();
+            format!("node {} sends {id:?} {position} v{} to {to:?}", end.node, header.version)
+        });
+        match to {
+            Destination::Connection(ConnectionId(connection)) => {
+                if let Some(process) = self.process(end) {
+                    process.unflushed.push(connection);
+                }
+                let sent = self.network.reply(self.now, &mut self.rng, end, connection, packet);
+                self.carry(sent);
+            }
+            Destination::Peer(peer) => self.send_to(end, peer, packet),
+            Destination::AllPeers => {
+                let peers = self
+                    .process(end)
+                    .iter()
+                    .flat_map(|process| &process.peers)
+                    .map(|peer| peer.id)
+                    .collect::<Vec<_>>();
+                for peer in peers {
+                    self.send_to(end, peer, packet.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The message as it is really sent: a liar's has a wrong value, or is dropped.
+    fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
+        let says = self.misreport.filter(|(node, _)| *node == end.node).map(|(_, says)| says);
+        let Some((says, process)) = says.zip(self.process(end)) else { return Some(message.clone()) };
+        says.apply(message, &process.node.status(), process.begins)
+    }
+
+    /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is lost, so nothing may follow.
+    pub(crate) fn connect(&mut self, end: End, to: usize) -> bool {
+        let Some(acceptor) = self.end(to).filter(|acceptor| !self.network.is_greeted(end, *acceptor)) else {
+            return true;
+        };
+        let Some((announcement, greeting)) = self.process(end).and_then(|process| process.identity.as_ref())
+        else {
+            return true;
+        };
+        let bytes = greeting.encode_announcing(Some(announcement)).expect("a greeting can be encoded");
+        let packet = encode_packet(&bytes).expect("a greeting is short");
+        self.trace.note(self.now, &[6, end.node as u64, to as u64], || {
+            format!("node {} greets node {to}", end.node)
+        });
+        let sent = self.network.send(self.now, &mut self.rng, end, to, Some(acceptor), packet);
+        self.network.note_greeting(&sent);
+        self.carry(sent);
+        let is_greeted = self.network.is_greeted(end, acceptor);
+        if is_greeted {
+            self.note_contact(end, acceptor);
+        }
+        is_greeted
+    }
+
+    fn send_to(&mut self, end: End, peer: MemberId, packet: Bytes) {
+        let Some(to) = self.machine_of(end, peer) else { return };
+        let now = self.now;
+        if self.end(to).is_none() && self.plan.slips.is_some_and(|slips| slips.reports_refusals) {
+            self.report_refusal(end, peer);
+        } else if self.connect(end, to) {
+            let acceptor = self.end(to);
+            let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
+            self.carry(sent);
+        }
+        if let Some(process) = self.process(end) {
+            let local = process.clock.shows(now);
+            process.last_send.insert(peer, local);
+        }
+    }
+
+    fn carry(&mut self, deliveries: Vec<(Instant, Delivery)>) {
+        for (at, delivery) in deliveries {
+            if let Some((from, to)) = self.network.ends_of_long(&delivery) {
+                let mut moves_at = at - self.plan.long_packet_takes;
+                // The sender sees progress only until its last byte is in the network's buffers.
+                let written_at = moves_at + self.rng.between(Duration::ZERO, self.plan.long_packet_takes);
+                while moves_at < at {
+                    if moves_at <= written_at {
+                        self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));
+                    }
+                    self.at(moves_at, Event::Traffic(to, from.node, delivery.clone()));
+                    moves_at = moves_at + Duration::from_millis(150);
+                }
+            }
+            self.at(at, Event::Deliver(delivery));
+        }
+    }
+
+    pub(crate) fn deliver(&mut self, delivery: &Delivery) -> Check {
+        let nodes = &self.nodes;
+        let run_of = |node: usize| {
+            nodes[node].process.as_ref().map(|_| End { node, incarnation: nodes[node].incarnation })
+        };
+        let arrival = self.network.arrive(delivery, run_of);
+        let Some(arrival) = arrival else { return Ok(()) };
+        let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
+        let connection = ConnectionId(arrival.connection);
+        let sender = self.network.addresses.of(arrival.from.node);
+        // A connection comes from an ephemeral port, which says nothing about the port at which its opener listens.
+        let port = 40_000 + u16::try_from(arrival.connection % 20_000).unwrap_or_default();
+        let address =
+            if delivery.forward { SocketAddrV4::new(sender.ip, port) } else { protocol_address(sender) };
+        for bytes in arrival.messages {
+            let message = Message::decode_packet_payload(&bytes).map_err(|error| {
+                Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))
+            })?;
+            if !delivery.forward && !message.kind().traits().is_answer && !self.is_legacy(arrival.to.node) {
+                // The packet service takes only answers on a connection that it has opened.
+                continue;
+            }
+            self.counts.messages += 1;
+            self.trace.note(self.now, &[7, arrival.to.node as u64, delivery.connection], || {
+                let (from, to) = (arrival.from.node, arrival.to.node);
+                format!("node {to} gets {:?} {} from {from}", message.kind(), message.header().position())
+            });
+            let from = Origin { connection, direction, address };
+            if let Message::StatusResponse(_) = &message {
+                self.checker.heard(arrival.to.node, arrival.from.node);
+            }
+            self.note_report(arrival.from, arrival.to, &message);
+            let announcement = Announcement::find(&message, &bytes);
+            if announcement.is_some()
+                && !delivery.forward
+                && let Some(peer) = self.peer_at(arrival.to, arrival.from.node)
+                && let Some(process) = self.process(arrival.to)
+            {
+                process.announced.insert(peer);
+            }
+            self.process(arrival.to)
+                .into_iter()
+                .for_each(|process| _ = process.connections.insert(connection.0));
+            self.arrive(arrival.to, NodeEvent::Packet(from, message, announcement.map(Box::new)));
+        }
+        Ok(())
+    }
+}

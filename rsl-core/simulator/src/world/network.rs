@@ -1,0 +1,450 @@
+//! The network: connections with an ordered byte stream in each direction. They lose, duplicate, delay and damage packets, and break.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::addresses::Addresses;
+use crate::plan::{LONG_PACKET, Stop, Weather};
+use crate::rng::Rng;
+use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::wire::PacketDecoder;
+
+/// Largest packet.
+const PACKET_LIMIT: u64 = 100 << 20;
+
+/// The largest packet that passes a link with [`Stop::Large`].
+const MAX_SMALL_PACKET: usize = 1400;
+
+/// The longest delay of a duplicate that arrives out of order.
+const MAX_ECHO_DELAY: Duration = Duration::from_secs(30);
+
+/// One run of a replica, from its start to its stop. Connections end at runs, not at nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct End {
+    pub(crate) node: usize,
+    pub(crate) incarnation: u64,
+}
+
+/// Bytes in flight.
+#[derive(Clone, Debug)]
+pub(crate) struct Delivery {
+    pub(crate) connection: u64,
+    /// The bytes travel from the opener to the acceptor.
+    pub(crate) forward: bool,
+    pub(crate) bytes: Bytes,
+    /// The bytes duplicate a whole packet, and arrive out of order, even if the connection is gone.
+    pub(crate) is_echo: bool,
+}
+
+#[derive(Debug)]
+struct Connection {
+    opener: End,
+    acceptor: End,
+    /// Nothing is sent any more.
+    closed: bool,
+    /// Bytes in flight still arrive although the connection is closed.
+    late: bool,
+    /// The connection stays open and accepts bytes, but never delivers them.
+    mute: bool,
+    /// The greeting of its opener is on its way.
+    is_greeted: bool,
+    /// For each direction, when the last bytes sent will arrive. Later bytes must not overtake them.
+    last: [Instant; 2],
+    /// Like `last`, for the duplicates that arrive out of order.
+    last_echo: [Instant; 2],
+    decoders: [PacketDecoder; 2],
+}
+
+#[derive(Debug)]
+struct Block {
+    from: usize,
+    to: usize,
+    stop: Stop,
+    until: Instant,
+}
+
+/// All connections.
+#[derive(Debug)]
+pub(crate) struct Network {
+    pub(crate) addresses: Addresses,
+    weather: Weather,
+    long_packet_takes: Duration,
+    storm_until: Instant,
+    blocks: Vec<Block>,
+    connections: BTreeMap<u64, Connection>,
+    /// The connection each run opened to each node.
+    outbound: BTreeMap<(End, usize), u64>,
+    /// The runs whose connection to a node has broken, and that have not been told.
+    broken: Vec<(End, usize)>,
+    /// The closed connections, with each of their ends and the time after which nothing more arrives there.
+    closed: Vec<(Instant, End, u64)>,
+    opened: u64,
+    healed: bool,
+}
+
+/// What arrived.
+pub(crate) struct Arrival {
+    pub(crate) from: End,
+    pub(crate) to: End,
+    pub(crate) connection: u64,
+    pub(crate) messages: Vec<Bytes>,
+}
+
+impl Network {
+    pub(crate) fn new(weather: Weather, long_packet_takes: Duration) -> Network {
+        Network {
+            addresses: Addresses::default(),
+            weather,
+            long_packet_takes,
+            storm_until: Instant(0),
+            blocks: Vec::new(),
+            connections: BTreeMap::new(),
+            outbound: BTreeMap::new(),
+            broken: Vec::new(),
+            closed: Vec::new(),
+            opened: 0,
+            healed: false,
+        }
+    }
+
+    /// Ends all network faults.
+    pub(crate) fn heal(&mut self) {
+        self.weather = Weather::FAIR;
+        self.storm_until = Instant(0);
+        self.blocks.clear();
+        self.healed = true;
+    }
+
+    pub(crate) fn block(&mut self, from: usize, to: usize, stop: Stop, until: Instant) {
+        self.blocks.push(Block { from, to, stop, until });
+    }
+
+    pub(crate) const fn storm(&mut self, until: Instant) {
+        self.storm_until = until;
+    }
+
+    fn blocks(&self, from: usize, to: usize, now: Instant) -> impl Iterator<Item = &Block> {
+        self.blocks.iter().filter(move |block| block.from == from && block.to == to && block.until > now)
+    }
+
+    /// The block that stops a packet of this length, if any.
+    fn blocked(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
+        self.blocks(from, to, now).find(|block| match block.stop {
+            Stop::Lose | Stop::Hold => true,
+            Stop::Large => len > MAX_SMALL_PACKET,
+            Stop::Transfers => false,
+        })
+    }
+
+    /// Whether some link lets only small packets pass.
+    pub(crate) fn is_narrow(&self, now: Instant) -> bool {
+        self.blocks.iter().any(|block| block.stop == Stop::Large && block.until > now)
+    }
+
+    /// Whether bytes of a learn transfer pass.
+    pub(crate) fn passes(&self, from: usize, to: usize, now: Instant) -> bool {
+        self.blocks(from, to, now).next().is_none()
+    }
+
+    /// Whether packets between a run and a node are sure to arrive soon, in both directions.
+    pub(crate) fn is_reliable(&self, from: End, to: usize, now: Instant) -> bool {
+        let Weather { lost, damaged, late, .. } = self.weather;
+        let connection = self.outbound.get(&(from, to)).and_then(|id| self.connections.get(id));
+        lost + damaged + late == 0
+            && self.long_packet_takes.is_zero()
+            && now >= self.storm_until
+            && self.passes(from.node, to, now)
+            && self.passes(to, from.node, now)
+            && !connection.is_some_and(|connection| connection.mute && !connection.closed)
+    }
+
+    /// The sender and the receiver, if the packet is a long one.
+    pub(crate) fn ends_of_long(&self, delivery: &Delivery) -> Option<(End, End)> {
+        let is_long = delivery.bytes.len() >= LONG_PACKET && !delivery.is_echo;
+        let Connection { opener, acceptor, .. } =
+            *self.connections.get(&delivery.connection).filter(|_| is_long)?;
+        Some(if delivery.forward { (opener, acceptor) } else { (acceptor, opener) })
+    }
+
+    /// Whether the bytes of a long packet are moving at this time.
+    pub(crate) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
+        let passes = |(from, to): (End, End)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
+        let works = |connection: &Connection| !connection.closed && !connection.mute;
+        self.ends_of_long(delivery).is_some_and(passes) && works(&self.connections[&delivery.connection])
+    }
+
+    pub(crate) fn is_connected(&self, from: End, to: usize) -> bool {
+        self.outbound
+            .get(&(from, to))
+            .and_then(|id| self.connections.get(id))
+            .is_some_and(|connection| !connection.closed)
+    }
+
+    /// Whether `from` has an open connection to the run `to`, and has sent its greeting on it.
+    pub(crate) fn is_greeted(&self, from: End, to: End) -> bool {
+        let known = self.outbound.get(&(from, to.node)).and_then(|id| self.connections.get(id));
+        known.is_some_and(|known| !known.closed && known.acceptor == to && (known.is_greeted || known.mute))
+    }
+
+    /// Notes a greeting that [`send`](Self::send) has put on its way.
+    pub(crate) fn note_greeting(&mut self, sent: &[(Instant, Delivery)]) {
+        for (_, delivery) in sent.iter().filter(|(_, delivery)| !delivery.is_echo) {
+            self.connections.entry(delivery.connection).and_modify(|connection| connection.is_greeted = true);
+        }
+    }
+
+    /// Sends on the connection `from` opens to node `to`, whose present run is `acceptor`.
+    pub(crate) fn send(
+        &mut self,
+        now: Instant,
+        rng: &mut Rng,
+        from: End,
+        to: usize,
+        acceptor: Option<End>,
+        bytes: Bytes,
+    ) -> Vec<(Instant, Delivery)> {
+        let Some(acceptor) = acceptor else { return Vec::new() };
+        let known = self.outbound.get(&(from, to)).copied().filter(|id| {
+            self.connections.get(id).is_some_and(|known| !known.closed && known.acceptor == acceptor)
+        });
+        let id = known.unwrap_or_else(|| self.open(from, acceptor, now));
+        self.transmit(now, rng, id, true, bytes)
+    }
+
+    fn add(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+        self.opened += 1;
+        let decoders = [PacketDecoder::new(PACKET_LIMIT), PacketDecoder::new(PACKET_LIMIT)];
+        let connection = Connection {
+            opener,
+            acceptor,
+            closed: false,
+            late: false,
+            mute: false,
+            is_greeted: false,
+            last: [now; 2],
+            last_echo: [now; 2],
+            decoders,
+        };
+        self.connections.insert(self.opened, connection);
+        self.opened
+    }
+
+    fn open(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+        let id = self.add(opener, acceptor, now);
+        if let Some(old) = self.outbound.insert((opener, acceptor.node), id) {
+            self.close(old, false);
+        }
+        id
+    }
+
+    /// Sends on an existing connection. Nothing is sent if the connection is gone.
+    pub(crate) fn reply(
+        &mut self,
+        now: Instant,
+        rng: &mut Rng,
+        from: End,
+        connection: u64,
+        bytes: Bytes,
+    ) -> Vec<(Instant, Delivery)> {
+        let Some(known) = self.connections.get(&connection) else { return Vec::new() };
+        let forward = known.opener == from;
+        assert!(forward || known.acceptor == from, "a replica answers on its own connections");
+        self.transmit(now, rng, connection, forward, bytes)
+    }
+
+    fn transmit(
+        &mut self,
+        now: Instant,
+        rng: &mut Rng,
+        id: u64,
+        forward: bool,
+        bytes: Bytes,
+    ) -> Vec<(Instant, Delivery)> {
+        let Some(connection) = self.connections.get(&id).filter(|known| !known.closed && !known.mute) else {
+            return Vec::new();
+        };
+        let (from, to) = if forward {
+            (connection.opener.node, connection.acceptor.node)
+        } else {
+            (connection.acceptor.node, connection.opener.node)
+        };
+        let (mut weather, mut starts) = (self.weather, now);
+        if now < self.storm_until {
+            weather.lost += 150;
+            weather.doubled += 150;
+            weather.late += 200;
+        }
+        match self.blocked(from, to, now, bytes.len()).map(|block| (block.stop, block.until)) {
+            Some((Stop::Lose, _)) => return Vec::new(),
+            Some((Stop::Hold, until)) => starts = until,
+            Some((Stop::Large, _)) => {
+                self.connections.entry(id).and_modify(|connection| connection.mute = true);
+                return Vec::new();
+            }
+            Some((Stop::Transfers, _)) | None => {}
+        }
+        if rng.chance(weather.lost) {
+            return Vec::new();
+        }
+        let mut deliveries = Vec::new();
+        if weather.echoed > 0 && rng.chance(weather.echoed) {
+            let echo = Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: true };
+            deliveries.push((starts + weather.delay + rng.any_scale(MAX_ECHO_DELAY), echo));
+        }
+        let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
+        let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
+        let Some(connection) = self.connections.get_mut(&id) else { return deliveries };
+        for (at, _) in &deliveries {
+            let last = &mut connection.last_echo[usize::from(forward)];
+            *last = (*at).max(*last);
+        }
+        let last = &mut connection.last[usize::from(forward)];
+        for _ in 0..copies {
+            let mut delay = weather.delay + rng.between(Duration::ZERO, weather.jitter);
+            if rng.chance(weather.late) {
+                delay = rng.between(delay, delay * 100);
+            }
+            let takes = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
+            let at = (starts + delay).max(*last + Duration::from_micros(1)) + takes;
+            *last = at;
+            deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false }));
+        }
+        deliveries
+    }
+
+    /// Delivers bytes, and returns the messages of the packets that they complete. A broken packet closes the connection [WIRE-49].
+    pub(crate) fn arrive(
+        &mut self,
+        delivery: &Delivery,
+        run_of: impl Fn(usize) -> Option<End>,
+    ) -> Option<Arrival> {
+        if delivery.is_echo {
+            return self.echo(delivery, run_of);
+        }
+        let connection = self.connections.get_mut(&delivery.connection)?;
+        if connection.mute || (connection.closed && !connection.late) {
+            return None;
+        }
+        let (from, to) = if delivery.forward {
+            (connection.opener, connection.acceptor)
+        } else {
+            (connection.acceptor, connection.opener)
+        };
+        if run_of(to.node) != Some(to) {
+            self.close(delivery.connection, false);
+            return None;
+        }
+        let decoder = &mut connection.decoders[usize::from(delivery.forward)];
+        decoder.feed(&delivery.bytes);
+        let mut messages = Vec::new();
+        loop {
+            match decoder.poll() {
+                Ok(Some(message)) => messages.push(message),
+                // A damaged length field can make the decoder wait for ever. Nobody notices that until the connection breaks, as every real
+                // connection does in the end. So the healed network breaks it.
+                Ok(None) if self.healed && decoder.buffered() > 0 => {
+                    self.close(delivery.connection, false);
+                    break;
+                }
+                Ok(None) => break,
+                Err(_) => {
+                    self.close(delivery.connection, false);
+                    break;
+                }
+            }
+        }
+        Some(Arrival { from, to, connection: delivery.connection, messages })
+    }
+
+    /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection. Any other may also reach a later
+    /// process of the node, on a new connection whose answers nobody reads.
+    fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
+        let Connection { opener, acceptor, .. } = *self.connections.get(&delivery.connection)?;
+        let (from, meant) = if delivery.forward { (opener, acceptor) } else { (acceptor, opener) };
+        let to = run_of(meant.node).filter(|to| delivery.forward || *to == meant)?;
+        let mut connection = delivery.connection;
+        if to != meant {
+            connection = self.add(from, to, Instant(0));
+            self.close(connection, false);
+        }
+        let mut decoder = PacketDecoder::new(PACKET_LIMIT);
+        decoder.feed(&delivery.bytes);
+        Some(Arrival { from, to, connection, messages: decoder.poll().ok()?.into_iter().collect() })
+    }
+
+    pub(crate) fn close(&mut self, id: u64, late: bool) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let link = (connection.opener, connection.acceptor.node);
+        if !connection.closed && self.outbound.get(&link) == Some(&id) {
+            self.broken.push(link);
+        }
+        if !connection.closed {
+            let quiet_at = |way: usize| connection.last[way].max(connection.last_echo[way]);
+            self.closed
+                .extend([(quiet_at(0), connection.opener, id), (quiet_at(1), connection.acceptor, id)]);
+        }
+        (connection.closed, connection.late) = (true, late);
+    }
+
+    /// Takes one end of a closed connection, and the time at which it notices that.
+    pub(crate) fn take_closed(&mut self) -> Option<(Instant, End, u64)> {
+        self.closed.pop()
+    }
+
+    /// Closes a connection that this run has accepted. One that it has opened stays open [HARD-23].
+    pub(crate) fn disconnect(&mut self, acceptor: End, id: u64, late: bool) {
+        if self.connections.get(&id).is_some_and(|connection| connection.acceptor == acceptor) {
+            self.close(id, late);
+        }
+    }
+
+    /// Takes one run, and the node to which its connection has broken, from those that have not been told yet.
+    pub(crate) fn take_broken(&mut self) -> Option<(End, usize)> {
+        self.broken.pop()
+    }
+
+    /// Gives up the connection of a run to a node. What is in flight may still arrive.
+    pub(crate) fn hang_up(&mut self, from: End, to: usize, late: bool) {
+        self.outbound.get(&(from, to)).copied().into_iter().for_each(|id| self.close(id, late));
+    }
+
+    /// The open connections whose two ends satisfy `meet`, in either order.
+    fn between(&self, meet: impl Fn(End, End) -> bool) -> Vec<u64> {
+        let meets =
+            |known: &Connection| meet(known.opener, known.acceptor) || meet(known.acceptor, known.opener);
+        let open = self.outbound.values().copied();
+        open.filter(|id| !self.connections[id].closed && meets(&self.connections[id])).collect()
+    }
+
+    /// Breaks all connections between two nodes.
+    pub(crate) fn reset(&mut self, a: usize, b: usize, late: bool) {
+        self.between(|one, other| (one.node, other.node) == (a, b))
+            .into_iter()
+            .for_each(|id| self.close(id, late));
+    }
+
+    /// Makes the open connections between a node and these others deliver nothing, while they stay open.
+    pub(crate) fn mute(&mut self, node: usize, others: &[usize]) {
+        for id in self.between(|one, other| one.node == node && others.contains(&other.node)) {
+            self.connections.entry(id).and_modify(|connection| connection.mute = true);
+        }
+    }
+
+    /// Closes the connections of a run that has ended. What it has sent may still arrive.
+    pub(crate) fn ended(&mut self, end: End) {
+        self.addresses.set_listening(end.node, false);
+        self.between(|one, _| one == end).into_iter().for_each(|id| self.close(id, true));
+    }
+}
+
+/// Flips one bit of the packet.
+fn damage(rng: &mut Rng, bytes: &Bytes) -> Bytes {
+    let mut damaged = bytes.to_vec();
+    let at = rng.index(damaged.len());
+    if let Some(byte) = damaged.get_mut(at) {
+        *byte ^= 1 << rng.below(8);
+    }
+    damaged.into()
+}

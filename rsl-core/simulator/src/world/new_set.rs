@@ -1,0 +1,177 @@
+//! An operator makes a new set from copies of some directories, or from a backup.
+//!
+//! The old set continues to run. The new set runs in a world without faults until it serves, and must then have every decree
+//! that any of the directories had executed.
+
+mod restore_point;
+mod running;
+
+pub(crate) use running::Inheritance;
+
+use super::process::Process;
+use super::service::Store;
+use super::state_copy::split_answer;
+use super::tools::{NoSet, Tool, Workstation, refused};
+use super::{Check, World};
+use crate::checks::checker::Violation;
+use crate::plan::member_set;
+use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
+use rsl_core_protocol::wire::admin::Answer;
+use rsl_core_storage::tools::choose_survivor;
+
+/// The number of the first node of a new set. It is above those of all old nodes.
+const FIRST_NEW_NODE: usize = 100;
+
+/// What the directories of a new set were made from.
+pub(crate) struct Source {
+    /// Up to this decree the state must be that of the old set.
+    pub(crate) proved: Decree,
+    /// The node whose directory and store were taken. `None` for a backup.
+    node: Option<usize>,
+    /// The digest that every member must have, if the set was restored up to a cut in the logs.
+    digest: Option<[u64; 4]>,
+}
+
+fn fails(text: impl std::fmt::Display) -> Violation {
+    Violation::new("new set", text.to_string())
+}
+
+impl World<'_> {
+    /// Makes a set of `size` members from the nodes in `left`, and runs it.
+    pub(crate) fn make_new_set(&mut self, left: &[usize], size: usize, tool: Tool) -> Check {
+        let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
+        let (mut station, members) =
+            (Workstation::new(self.rng.bits()), member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size));
+        let made = match tool {
+            Tool::Restore => {
+                // The logs of one node may not reach back to the backup of another, so the operator tries a few.
+                let attempts = if station.rng.chance(750) { 3 } else { 0 };
+                let with_logs = (0..attempts).find_map(|_| {
+                    let made = self.make_from_logs(&mut station, &members).transpose();
+                    if made.is_none() {
+                        station = Workstation::new(station.rng.bits());
+                    }
+                    made
+                });
+                with_logs.map_or_else(
+                    || self.make_from_backup(&mut station, left, &members),
+                    |made| made.map(Some),
+                )
+            }
+            Tool::Recover | Tool::Convert => self.make_from_directories(&mut station, left, &members, tool),
+        };
+        let source = match made {
+            Ok(Some(source)) => source,
+            Ok(None) => return Ok(()),
+            Err(NoSet::Refused(_)) if left.iter().any(|node| self.may_be_refused(*node)) => return Ok(()),
+            // Checkpoints below version 3 have no place for members: the tool asks for a conversion first.
+            Err(NoSet::Refused(_)) if self.plan.lowest < ProtocolVersion::V3 => return Ok(()),
+            Err(NoSet::Refused(why)) => {
+                return Err(fails(format!("{tool:?} refuses sound directories: {why}")));
+            }
+            Err(NoSet::Violation(violation)) => return Err(violation),
+        };
+        let proved = source.proved;
+        self.trace.note(self.now, &[25, proved.0], || {
+            format!("{tool:?} makes a new set, which must have {proved}")
+        });
+        let stores = (0..size).map(|_| self.store_of_new_member(source.node)).collect();
+        let mut set = self.world_of_new_set(&station, &members, &source, stores);
+        let result = self.check_new_set(&mut set, &source);
+        self.trace = set.trace;
+        result
+    }
+
+    /// The machine of a restored member may still have an old store, which the start must refuse or replace.
+    fn store_of_new_member(&mut self, source: Option<usize>) -> Store {
+        let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
+        source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate())
+    }
+
+    fn check_new_set(&mut self, set: &mut World<'_>, source: &Source) -> Check {
+        if !set.run_until_it_serves(source)? {
+            return Ok(());
+        }
+        if let Some(digest) = source.digest {
+            let mut states = set.processes().map(|process| process.machine.view());
+            if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
+                return Err(fails(format!("a member has the state {other:?}, and the cut gives {digest:?}")));
+            }
+            self.counts.cuts += 1;
+        }
+        let identity_of = |process: &Process| *process.state.set_identity.lock();
+        if self.set_identity.is_some()
+            && set.processes().any(|process| identity_of(process) == self.set_identity)
+        {
+            return Err(fails("it has the identity of the old set"));
+        }
+        if let Some(request) = self.checker.last_acknowledged().filter(|_| set.nodes.len() > 2) {
+            set.make_differ(request)?;
+        }
+        let last = set.nodes.pop().and_then(|node| node.process);
+        self.other_set = last.filter(|process| identity_of(process).is_some()).map(|process| process.machine);
+        self.counts.new_sets += 1;
+        Ok(())
+    }
+
+    fn may_be_refused(&self, node: usize) -> bool {
+        self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
+    }
+
+    /// Makes a new set from the directories of the nodes in `left`. `None` if none of them has executed a decree.
+    fn make_from_directories(
+        &self,
+        station: &mut Workstation,
+        left: &[usize],
+        members: &MemberSet,
+        tool: Tool,
+    ) -> Result<Option<Source>, NoSet> {
+        let mut survivors = Vec::new();
+        for &node in left {
+            match station.fetch(node, &self.nodes[node].disk) {
+                Err(NoSet::Refused(_)) if self.may_be_refused(node) => {}
+                Err(NoSet::Refused(why)) => {
+                    return Err(NoSet::Violation(fails(format!(
+                        "the directory of node {node} is refused: {why}"
+                    ))));
+                }
+                fetched => survivors.extend(fetched?),
+            }
+        }
+        let proved = survivors.iter().map(|survivor| survivor.start().executed).max().unwrap_or_default();
+        // The checker knows the state after a decree only once a running replica has executed that decree.
+        let proved = proved.min(self.checker.history.last_executed());
+        if proved == Decree::ZERO {
+            return Ok(None);
+        }
+        let best = choose_survivor(&*station.disk, &survivors).map_err(refused)?;
+        let make = if tool == Tool::Convert { Workstation::convert } else { Workstation::recover };
+        let node = left.iter().copied().find(|node| best.path().starts_with(Workstation::copy_of(*node)));
+        make(station, best, &members.nodes).map(|()| Some(Source { proved, node, digest: None }))
+    }
+
+    /// Makes a new set from a backup of a node in `left`. `None` if none of them runs and has a state to give.
+    pub(crate) fn make_from_backup(
+        &self,
+        station: &mut Workstation,
+        left: &[usize],
+        members: &MemberSet,
+    ) -> Result<Option<Source>, NoSet> {
+        let back_up = |&node: &usize| {
+            let process = self.nodes[node].process.as_ref()?;
+            if !self.plan.service.stores_state {
+                let decree = process.files.current_checkpoint().filter(|decree| *decree > Decree::ZERO)?;
+                return Some(station.back_up_checkpoint(
+                    &self.nodes[node].disk.get(&process.files.checkpoint_path(decree))?,
+                ));
+            }
+            self.prepare_call(node);
+            let mut sent = Vec::new();
+            process.machine.executor().serve_state(rsl_core_node::Recipient::Backup, &mut sent).ok()?;
+            let (Answer::State(decree, number, members), state) = split_answer(sent)? else { return None };
+            Some(station.back_up_state((decree, number, members), &state))
+        };
+        let Some(proved) = left.iter().find_map(back_up).transpose()? else { return Ok(None) };
+        station.restore(&members.nodes).map(|()| Some(Source { proved, node: None, digest: None }))
+    }
+}

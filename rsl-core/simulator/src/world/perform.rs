@@ -1,0 +1,386 @@
+//! The turns of a node, and its actions.
+
+use std::time::Duration;
+
+use super::disk::Crash;
+use super::messages::Sockets;
+use super::network::End;
+use super::operator::invitations;
+use super::process::{CallbackTask, Process};
+use super::{Check, Event, MAX_SPINS, World};
+use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
+use crate::checks::forwards::placements;
+use crate::plan::node_of;
+use rsl_core_node::files::check_directory;
+use rsl_core_node::{Action, NodeEvent, Observation};
+use rsl_core_protocol::engine::{AppendSeq, ConnectionId, Destination, Event as EngineEvent, Report, Role};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::Position;
+use rsl_core_protocol::wire::Message;
+
+/// Work on the files that runs beside the loop.
+#[derive(Debug)]
+pub(crate) enum FileTask {
+    StoreIdentity,
+    CheckDirectory,
+    CleanUp,
+    Scrub,
+}
+
+/// Checks that the replica still serves the log entries after its newest checkpoint [XFER-42].
+fn check_served(node: usize, process: &Process) -> Check {
+    let status = process.node.status();
+    let needed = status.log_range.checkpointed_decree.min(status.executed).next();
+    if process.node.is_legacy() {
+        // The legacy library may drop too many log files [HARD-373].
+        return Ok(());
+    }
+    let files = process.files.index().files();
+    match files.iter().find_map(|file| file.votes).map(|(first, _)| first) {
+        Some(first) if first > needed => {
+            Err(Violation::new("XFER-42", format!("node {node} serves from {first}, {needed} is needed")))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+impl World<'_> {
+    /// Counts down the fuse of a process between two actions. Returns true if the replica dies here, or is already gone.
+    pub(crate) fn dies(&mut self, end: End) -> bool {
+        let Some(process) = self.process(end) else { return true };
+        if process.fuse != Some(0) {
+            process.fuse = process.fuse.map(|left| left - 1);
+            return false;
+        }
+        let crash = if self.rng.chance(600) { Crash::Power } else { Crash::Kill };
+        let down = self.rng.millis(10, 2_000);
+        self.crash(end.node, crash, down);
+        true
+    }
+
+    /// Gives the node an event between two turns.
+    pub(crate) fn handle(&mut self, end: End, event: NodeEvent) -> Check {
+        let (now, mut actions) = (self.now, Vec::new());
+        if let Some(process) = self.process(end) {
+            process.node.handle(process.clock.shows(now), event, &mut actions);
+        }
+        self.perform(end, actions)
+    }
+
+    pub(crate) fn turn(&mut self, end: End) -> Check {
+        let (now, node) = (self.now, end.node);
+        let Some(process) = self.process(end).filter(|process| process.wake_at == Some(now)) else {
+            return Ok(());
+        };
+        assert!(now >= process.blocked_until, "no turn while the loop writes");
+        process.wake_at = None;
+        process.spins += 1;
+        if process.spins > MAX_SPINS {
+            return Err(Violation::new("progress", format!("node {node} spins")));
+        } else if let Some(reason) = process.stop.take() {
+            return self.stop(end, &reason);
+        }
+        let (mailbox, arrived) = (std::mem::take(&mut process.mailbox), process.sockets.len());
+        let (count, lesson) = (mailbox.len() + arrived, self.lesson(end, &mailbox).filter(|_| arrived == 0));
+        mailbox.into_iter().try_for_each(|event| self.handle(end, event))?;
+        let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
+            return Ok(());
+        };
+        let (before, invitations) = (process.node.role(), invitations(&process.sockets));
+        let placements = placements(&process.sockets);
+        let uses = self.nodes[node].disk.uses();
+        let actions = self.run_node(end)?;
+        if self.nodes[node].disk.uses() != uses {
+            return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
+        }
+        let after = self.process(end).map_or(before, |process| process.node.role());
+        self.check_tables(end)?;
+        if !self.is_mixed_up() {
+            self.check_leases()?;
+            self.check_service(node)?;
+            self.check_forwards(end, placements, &actions)?;
+        }
+        if before != after {
+            self.interrupt(node);
+        }
+        lesson.map_or(Ok(()), |lesson| self.check_learned(end, &lesson, &actions))?;
+        self.counts.turns += 1;
+        self.trace.note(now, &[3, node as u64, count as u64, after as u64, actions.len() as u64], || {
+            let role =
+                if before == after { format!("{after:?}") } else { format!("{before:?} -> {after:?}") };
+            format!("node {node} turn: {count} events, {role}, {} actions", actions.len())
+        });
+        // As the sole member, a legacy replica can propose a change and leave its configuration in the same turn.
+        self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
+        self.perform(end, actions)?;
+        if self.process(end).is_some() {
+            self.update_seen(node);
+            self.watch_slips(node)?;
+            self.note_soundness(node);
+            self.note_invitations(end, &invitations);
+            self.rest(end);
+        }
+        Ok(())
+    }
+
+    fn run_node(&mut self, end: End) -> Result<Vec<Action>, Violation> {
+        let mut actions = Vec::with_capacity(8);
+        let Some(process) = &mut self.nodes[end.node].process else { return Ok(actions) };
+        let Process { node, sockets, peers, announced, last_send, clock, .. } = process;
+        let (mut now, read_at) = (clock.shows(self.now), clock.shows(self.now));
+        if process.frozen_until == self.now {
+            // The process froze just before it read its sockets. It then drains them one after the other, in a random order.
+            let order = self.rng.bits() | 1;
+            now = clock.shows(std::mem::replace(&mut process.frozen_at, self.now));
+            sockets.sort_by_key(|event| match event {
+                NodeEvent::Packet(from, ..) => from.connection.0.wrapping_mul(order),
+                NodeEvent::ConnectionEnded(connection) => connection.0.wrapping_mul(order),
+                _ => order,
+            });
+        }
+        let (has_messages, network) = (!sockets.is_empty(), &self.network);
+        let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
+        let mut sockets =
+            Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
+        // Every second turn also runs the steps that a short turn skips, and panics if they have an effect. The others are not checked.
+        let now = match self.counts.turns % 2 {
+            0 => node.checked_turn(&mut sockets, &mut actions),
+            _ => node.turn(&mut sockets, &mut actions),
+        };
+        if now < read_at && has_messages {
+            let text =
+                format!("node {} dates messages before their arrival, so its leases end too early", end.node);
+            return Err(Violation::new("consistent reads", text));
+        }
+        Ok(actions)
+    }
+
+    /// Checks that no replica knows a later chosen decree than a lease holder, because the holder may answer a read at any moment.
+    fn check_leases(&self) -> Check {
+        let running = || {
+            self.nodes.iter().enumerate().filter_map(|(node, known)| Some((node, known.process.as_ref()?)))
+        };
+        let holds = |process: &Process| {
+            process.state.progress.lease().is_some_and(|until| process.clock.shows(self.now) < until)
+        };
+        for (node, holder) in running().filter(|(_, process)| holds(process)) {
+            let passed = holder.node.passed();
+            if let Some((other, _)) = running().find(|(_, other)| other.node.passed() > passed) {
+                let text =
+                    format!("node {node} has a lease at {passed}, and node {other} knows a later decree");
+                return Err(Violation::new("consistent reads", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows the checker the records of a turn, before its messages.
+    fn check_records(&mut self, node: usize, actions: &[Action], leads: bool) -> Check {
+        let is_sent = |position: Position| {
+            actions.iter().any(|action| matches!(action, Action::Send(Destination::AllPeers, Message::Vote(vote)) if vote.position() == position))
+        };
+        let id = self.id_of(node);
+        for action in actions {
+            let Action::Write { batch, .. } = action else { continue };
+            let first = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
+            for (seq, (record, _)) in (first..).zip(&batch.records) {
+                let own = matches!(record, Record::Vote(vote) if vote.ballot().member == id && (leads || is_sent(vote.position())));
+                if let Record::Vote(vote) = record {
+                    self.account_for_vote(node, vote);
+                    own.then(|| self.check_step(node, vote)).transpose()?;
+                }
+                self.checker.appended(node, AppendSeq(seq), record, own)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn perform(&mut self, end: End, actions: Vec<Action>) -> Check {
+        self.account_for_configurations(end.node, &actions);
+        for action in actions {
+            if !matches!(action, Action::Flush | Action::Observe(_)) && self.dies(end) {
+                break;
+            }
+            self.perform_one(end, action)?;
+        }
+        if let Some(process) = self.process(end) {
+            process.unflushed.clear();
+        }
+        Ok(())
+    }
+
+    fn perform_one(&mut self, end: End, action: Action) -> Check {
+        let (node, now, id) = (end.node, self.now, self.id_of(end.node));
+        let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
+        match action {
+            Action::CheckDirectory => self.begin_file_task(end, FileTask::CheckDirectory),
+            Action::StoreIdentity => self.begin_file_task(end, FileTask::StoreIdentity),
+            Action::Announce(identity) => {
+                let settled = identity.0.claim.settled;
+                process.identity = Some(*identity);
+                self.check_identity(node, settled)?;
+                self.check_set(node)?;
+            }
+            Action::Peers(configuration) => {
+                process.peers =
+                    configuration.members.nodes.iter().filter(|peer| peer.id != id).cloned().collect();
+                process.begins = configuration.initial_decree;
+                // A restored directory belongs to another set, so its configuration is not in this history.
+                if !self.is_restored(node) {
+                    self.checker.entered(node, configuration.number, configuration.members.nodes.len())?;
+                }
+            }
+            Action::Send(to, message) => self.transmit(end, to, &message)?,
+            Action::Disconnect(ConnectionId(connection)) => {
+                // What the replica has not flushed is dropped.
+                self.network.disconnect(end, connection, !process.unflushed.contains(&connection));
+            }
+            Action::Redial(peer) => {
+                let is_late = self.rng.chance(500);
+                self.machine_of(end, peer)
+                    .into_iter()
+                    .for_each(|peer| self.network.hang_up(end, peer, is_late));
+            }
+            Action::Flush => process.unflushed.clear(),
+            // All addresses are numbers.
+            Action::Resolve => {}
+            Action::Apply(work) => {
+                let last = process.state.order.lock().submit(&process.state, process.clock.shows(now), work);
+                process.callbacks.extend(last.map(CallbackTask::Notify));
+                self.work(end)?;
+            }
+            Action::GiveBack(writes) => {
+                self.checker.returned(&writes);
+                if process.machine.service().is_some() {
+                    // `Replicated` handles these aborts at once, without the callback thread.
+                    return writes
+                        .into_iter()
+                        .try_for_each(|(write, fate)| self.aborted(end, write.token.0, fate.into()));
+                }
+                process
+                    .callbacks
+                    .extend(process.state.order.lock().give_back(writes).map(CallbackTask::Notify));
+                self.work(end)?;
+            }
+            Action::Ask(question, ask) => {
+                process.callbacks.push_back(CallbackTask::Ask(question, ask));
+                self.work(end)?;
+            }
+            Action::ReadIndex(last, decree) => self.index_reads(end, last, decree)?,
+            Action::BootstrapEnded(_, result) => {
+                self.trace
+                    .note(now, &[15, node as u64], || format!("node {node}: bootstrap ends with {result:?}"));
+            }
+            Action::Fetch(fetch, from, request, kind) => self.fetch(end, fetch, from, &request, kind)?,
+            Action::CancelFetch(fetch) => drop(process.transfers.remove(&fetch)),
+            Action::CleanUp => {
+                check_served(node, process)?;
+                self.begin_file_task(end, FileTask::CleanUp);
+            }
+            Action::Scrub => self.begin_file_task(end, FileTask::Scrub),
+            Action::Write { batch, is_urgent } => self.write(end, batch, is_urgent)?,
+            Action::Observe(observation) => self.observe(node, &observation)?,
+            Action::Stop(reason) => self.stop(end, &reason)?,
+        }
+        Ok(())
+    }
+
+    fn begin_file_task(&mut self, end: End, task: FileTask) {
+        let takes = self.rng.any_scale(Duration::from_millis(100));
+        self.after(takes, Event::FileTask(end, task));
+    }
+
+    pub(crate) fn run_file_task(&mut self, end: End, task: FileTask) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        match task {
+            FileTask::StoreIdentity => self.store_identity(end),
+            FileTask::CheckDirectory => {
+                let check = check_directory(&process.files, &process.state);
+                self.decay.note_directory_check(end);
+                self.handle(end, NodeEvent::DirectoryChecked(Some(check)))?;
+                self.rest(end);
+            }
+            FileTask::CleanUp => process.files.clean_up(),
+            FileTask::Scrub if process.files.scrub(&|| true) => {
+                if !self.nodes[end.node].has_suffered && !self.nodes[end.node].disk.has_been_harmed() {
+                    return Err(Violation::new(
+                        "scrub",
+                        format!("node {} finds damage in sound files", end.node),
+                    ));
+                }
+                self.give(end, EngineEvent::FilesDamaged);
+            }
+            FileTask::Scrub => {}
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, node: usize, observation: &Observation) -> Check {
+        match observation {
+            Observation::Report(report) => self.report(node, report),
+            Observation::Stranger(member)
+                if (self.is_mixed_up() && self.plan.slips.is_some())
+                    || self.is_restored(node)
+                    || node_of(*member).is_some_and(|other| self.was_restored(other)) =>
+            {
+                Ok(())
+            }
+            Observation::Stranger(member) => {
+                Err(Violation::new("V7-27", format!("node {node} takes {member} for a stranger")))
+            }
+            Observation::Role(Role::Preparing | Role::Secondary | Role::Primary) => {
+                self.account_for_election(node);
+                Ok(())
+            }
+            Observation::Role(_)
+            | Observation::Primary(_)
+            | Observation::Queued(_)
+            | Observation::Voted(_) => Ok(()),
+        }
+    }
+
+    /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost majorities are expected.
+    fn report(&mut self, node: usize, report: &Report) -> Check {
+        self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
+        if self.is_mixed_up() {
+            return Ok(());
+        }
+        let rule = match report {
+            Report::MajorityLost(_) | Report::LogHangs(_) => {
+                self.deposed += 1;
+                return Ok(());
+            }
+            Report::VoteOutstandingTooLong(_)
+            | Report::VotesStall(_)
+            | Report::ExecutionStalls(_)
+            | Report::SaveStalls(_)
+            | Report::NoSuccessorNear
+            | Report::NoSuccessor
+            | Report::CannotGain(_)
+            | Report::CopiesAgain
+            | Report::CannotEncode(_)
+            | Report::Unproved { .. } => return Ok(()),
+            Report::BadVoteChecksum(_) => "HARD-303",
+            Report::ConflictingVote(_) => "DEC-21",
+            Report::AbsurdBallot(_) | Report::BallotsExhausted => "HARD-306",
+            Report::BadDecision(_) => "HARD-310",
+            Report::Contradicted { .. } => "HARD-391",
+            _ => "simulator: a report that it does not know",
+        };
+        let excuse = self.misreport.is_some().then_some(Excuse::WrongValue);
+        self.forgive(Violation::new(rule, format!("node {node} reports {report:?}")), excuse.as_slice())
+    }
+
+    /// Schedules the next turn.
+    pub(crate) fn rest(&mut self, end: End) {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return };
+        let local = process.clock.shows(now);
+        let next = process.node.deadline().map(|at| if at <= local { now } else { process.clock.when(at) });
+        if next.is_none_or(|next| next > now) || process.blocked_until > now {
+            process.spins = 0;
+        }
+        next.into_iter().for_each(|next| self.wake(end, next.max(now + Duration::from_micros(10))));
+    }
+}

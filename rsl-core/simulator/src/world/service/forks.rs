@@ -1,0 +1,103 @@
+//! One audit for each history. After a slip the histories may fork, and each branch must still apply a request
+//! at most once.
+
+use std::collections::BTreeMap;
+
+use rsl_core_node::replicated::{Position, Time};
+use rsl_core_protocol::types::Decree;
+
+use super::audit::Audit;
+use crate::checks::checker::Violation;
+
+/// Identifies a state as far as the audit depends on it. The default is the empty state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct StateId {
+    /// The chained hash of the applied commands, and the decree of the last one.
+    pub(super) commands: Option<(u64, u64)>,
+    pub(super) time: Time,
+    pub(super) version: u32,
+}
+
+/// One history.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Branch {
+    pub(super) audit: Audit,
+    /// Where each forwarded write was applied.
+    pub(super) writes: BTreeMap<usize, Position>,
+    /// The state after each decree with requests.
+    states: BTreeMap<Decree, StateId>,
+}
+
+impl Branch {
+    /// The last decree before `end` that has left this state.
+    fn find(&self, state: StateId, end: Decree) -> Option<Decree> {
+        match self.states.range(..end).rev().find(|(_, known)| **known == state) {
+            Some((decree, _)) => Some(*decree),
+            None => (state == StateId::default()).then_some(Decree::ZERO),
+        }
+    }
+
+    /// Whether a step from `before` to `after` in this decree is part of the history, or continues it.
+    fn fits(&self, decree: Decree, before: StateId, after: StateId) -> bool {
+        let last = self.states.range(..decree).next_back().map(|(_, state)| *state);
+        let next = self.states.range(decree..).next();
+        last.unwrap_or_default() == before && next.is_none_or(|next| next == (&decree, &after))
+    }
+
+    fn through(&self, last: Decree) -> Branch {
+        let mut branch = self.clone();
+        branch.audit.forget_after(last);
+        branch.writes.retain(|_, at| at.decree <= last);
+        branch.states.retain(|decree, _| *decree <= last);
+        branch
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Forks {
+    branches: Vec<Branch>,
+    /// Until a slip, every execution is judged by the one history.
+    pub(super) are_allowed: bool,
+}
+
+impl Forks {
+    pub(super) fn new() -> Forks {
+        Forks { branches: vec![Branch::default()], are_allowed: false }
+    }
+
+    pub(super) fn audits(&self) -> impl Iterator<Item = &Audit> {
+        self.branches.iter().map(|branch| &branch.audit)
+    }
+
+    fn origin(&self, state: StateId, end: Decree) -> Result<(&Branch, Decree), Violation> {
+        let found = self.branches.iter().find_map(|branch| Some((branch, branch.find(state, end)?)));
+        found.ok_or_else(|| Violation::new("unknown state", format!("nobody had {state:?} before {end}")))
+    }
+
+    /// The audit of a member with this state and next position, and the position of that state in the audit.
+    pub(super) fn audit_at(&self, state: StateId, next: Position) -> Result<(&Audit, Position), Violation> {
+        if !self.are_allowed {
+            return Ok((&self.branches[0].audit, next));
+        }
+        let (branch, last) = self.origin(state, next.decree.next())?;
+        Ok((&branch.audit, Position { decree: last.next(), index: 0 }))
+    }
+
+    /// Records the execution of a decree, and returns the history that it belongs to.
+    pub(super) fn follow(
+        &mut self,
+        decree: Decree,
+        before: StateId,
+        after: StateId,
+    ) -> Result<&mut Branch, Violation> {
+        let fits = |branch: &Branch| !self.are_allowed || branch.fits(decree, before, after);
+        let index = self.branches.iter().position(fits).unwrap_or(self.branches.len());
+        if index == self.branches.len() {
+            let (origin, last) = self.origin(before, decree)?;
+            self.branches.push(origin.through(last));
+        }
+        let branch = &mut self.branches[index];
+        branch.states.insert(decree, after);
+        Ok(branch)
+    }
+}

@@ -1,0 +1,416 @@
+//! Starts a simulated replica with the production start-up code, and checks what that code has recovered.
+
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::disk::{ByPath, SimDisk};
+use super::log::{SimJournal, SimLog};
+use super::machine::{Call, Machine};
+use super::process::{Clock, DIRECTORY, JOURNAL, Process};
+use super::service::{Build, Store};
+use crate::checks::checker::{Checker, Violation};
+use crate::checks::excuses::Excuse;
+use crate::checks::soundness::Soundness;
+use crate::plan::{Defaults, Plan};
+use crate::rng::Rng;
+use legacy_model::LegacyModel;
+use rsl_core_node::files::{FileSettings, StoppedTimer};
+use rsl_core_node::start::{self, OtherRestore, StartError, Started};
+use rsl_core_node::{Action, AnyNode, NodeEvent, NodeSettings, OtherCore, Restoring};
+use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
+use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise};
+use rsl_core_protocol::types::{Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
+use rsl_core_storage::{Disk, Note, RestoreError};
+
+/// The settings for the files of a node.
+pub(crate) fn file_settings(plan: &Plan, member: MemberId) -> FileSettings {
+    FileSettings {
+        retention: plan.retention,
+        member,
+        max_header: 100 << 20,
+        alert_size: 0,
+        alert_space: 0,
+        checkpoint_rate: 0,
+        reserve: 1 << 20,
+    }
+}
+
+/// Why a replica did not start.
+pub(crate) enum NoStart {
+    /// An injected disk failure has ended the start.
+    Disk,
+    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint, or after a slip.
+    Refused(String),
+    /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
+    Store,
+    /// A damaged or full disk has left only checkpoints of a newer build.
+    NoWayBack,
+    /// The member has lost its store, and has nobody to copy a state from.
+    NoSource,
+    /// The service has a mistake, or is too old for its set.
+    Service(String),
+    /// The start has broken a rule, or has failed without a reason.
+    Violation(Violation),
+}
+
+impl From<Violation> for NoStart {
+    fn from(violation: Violation) -> NoStart {
+        NoStart::Violation(violation)
+    }
+}
+
+/// What a start needs.
+pub(crate) struct Start<'a> {
+    pub(crate) node: usize,
+    /// The id and the address of the replica.
+    pub(crate) member: &'a Node,
+    pub(crate) plan: &'a Plan,
+    /// The program is the model of the legacy library.
+    pub(crate) is_legacy: bool,
+    pub(crate) version: ProtocolVersion,
+    pub(crate) disk: &'a SimDisk,
+    pub(crate) store: &'a Store,
+    pub(crate) build: &'a Build,
+    pub(crate) has_lost_store: bool,
+    pub(crate) last_stop: Option<StopReason>,
+    /// The disk may fail, so a failed start is no violation.
+    pub(crate) faulty: bool,
+    pub(crate) refuses_saves: bool,
+    /// The application refuses to load this many checkpoints.
+    pub(crate) refused_loads: u32,
+    /// The list of members that the replica is given.
+    pub(crate) list: Option<&'a MemberSet>,
+    /// The directory has been damaged or has lost files at some time.
+    pub(crate) has_suffered: bool,
+    /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows entries that this directory lacks.
+    pub(crate) is_twin: bool,
+    pub(crate) has_lost_way_back: bool,
+    pub(crate) soundness: Soundness,
+    pub(crate) now: Instant,
+}
+
+impl Start<'_> {
+    /// Restores the replica, and compares what it has found with what was durable before.
+    pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
+        let is_mixed_up = checker.is_mixed_up();
+        let failed = |error: &dyn std::fmt::Display| {
+            if self.faulty || self.disk.is_off() || self.store.has_died() {
+                return NoStart::Disk;
+            }
+            let text = format!("node {} does not start: {error}", self.node);
+            if is_mixed_up
+                || (self.disk.is_wounded() && !(self.disk.has_only_holes() && self.plan.repairs))
+                || self.refused_loads > 0
+                || self.soundness == Soundness::Lost
+            {
+                return NoStart::Refused(text);
+            }
+            NoStart::Violation(Violation::new("XFER-44", text))
+        };
+        let found = if self.is_legacy { self.as_legacy(rng, checker)? } else { None };
+        let found = match found {
+            Some(found) => Ok(found),
+            None => self.attempt(None, rng, checker)?,
+        };
+        let Found { mut started, machine, clock, mailbox } = match found {
+            _ if self.disk.is_off() => return Err(NoStart::Disk),
+            Ok(found) => found,
+            Err(StartError::Mismatch(_)) if self.has_suffered || self.soundness != Soundness::Sound => {
+                return Err(NoStart::Store);
+            }
+            Err(StartError::Mismatch(mismatch)) => {
+                return Err(Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into());
+            }
+            Err(StartError::NoSource) if self.has_lost_store => return Err(NoStart::NoSource),
+            Err(StartError::Application(why)) if self.build.may_end_with(&why) => {
+                return Err(NoStart::Service(why));
+            }
+            // After the rise, a member deletes the last checkpoint that the earlier build could load.
+            Err(error)
+                if self.build.version < checker.population.set_version()
+                    && error.to_string().contains("a newer build, of version") =>
+            {
+                let version = checker.population.set_version();
+                return Err(NoStart::Service(format!("the set has version {version} by now: {error}")));
+            }
+            Err(error)
+                if self.has_lost_way_back && error.to_string().contains("a newer build, of version") =>
+            {
+                return Err(NoStart::NoWayBack);
+            }
+            Err(error) => return Err(failed(&error)),
+        };
+        let now = clock.shows(self.now);
+        let mut actions = Vec::new();
+        let other_core = if self.is_legacy { OtherCore::of::<LegacyModel>() } else { None };
+        let settings = self.settings(rng);
+        machine.state.restored(&started, self.version);
+        let node = AnyNode::new(
+            other_core,
+            settings,
+            &machine.state,
+            &mut started,
+            &mut || rng.bits(),
+            now,
+            &mut actions,
+        );
+        let process = Process {
+            mailbox,
+            relearns: is_gap(started.recovered.relearn),
+            is_repaired: self.has_forgotten(&started.recovered),
+            ..Process::new(node, machine, started.files, SimLog::new(started.log, started.journal), clock)
+        };
+        Ok((process, actions))
+    }
+
+    fn settings(&self, rng: &mut Rng) -> NodeSettings {
+        let (plan, is_ours) = (self.plan, !self.is_legacy);
+        let other = plan.defaults_of_start(self.node, rng);
+        let settings =
+            other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
+        let (mut engine, is_new) = (Parameters::from(settings), other.map(|other| other == Defaults::New));
+        (engine.member, engine.version) = (self.member.id, self.version);
+        engine.learn_port = self.member.effective_learn_port();
+        engine.steps_down_in_place = plan.steps_down_in_place;
+        engine.window = plan.window.unwrap_or_default();
+        engine.prefers_to_lead = plan.preferred == Some(self.node);
+        engine.spreads_primaries = plan.node.spreads_primaries;
+        engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
+        engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
+        engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
+        engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
+        engine.spaces_checkpoints = is_new.unwrap_or(plan.service.spaces_checkpoints);
+        engine.waits_for_all_founders = plan.node.waits_for_all_founders;
+        engine.limits = plan.node.limits;
+        engine.read_lease = plan.service.lease;
+        NodeSettings {
+            pipelining: plan.node.pipelining,
+            found_with_pipelining: plan.node.found_with_pipelining,
+            accept_all_messages: is_new.unwrap_or(plan.node.accept_all_messages) && is_ours,
+            scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
+            last_stop: self.last_stop.clone(),
+            client_address: None,
+            stop_if_answers_differ: plan.service.stops_for_answers,
+            engine,
+        }
+    }
+
+    /// Runs one start and checks what it has found. The inner error says that the replica did not start, and the outer one is a violation.
+    fn attempt(
+        &self,
+        restore: Option<OtherRestore<'_>>,
+        rng: &mut Rng,
+        checker: &mut Checker,
+    ) -> Result<Result<Found, StartError>, Violation> {
+        let plan = self.plan;
+        let disk: Arc<dyn Disk> = Arc::new(ByPath(self.disk.clone()));
+        if plan.journal_in_memory {
+            self.disk.put_in_memory(Path::new(JOURNAL));
+        }
+        let start = start::Start {
+            disk: &disk,
+            working_dir: Path::new(DIRECTORY),
+            add_member_id: false,
+            journal: plan.journal.map(|_| Path::new(JOURNAL)),
+            node: self.member,
+            version: self.version,
+            members: self.list,
+            repair_damage: plan.repairs,
+            zeroes_ahead: plan.zeroes_ahead,
+            has_identity: !self.is_legacy,
+            restore,
+            is_restart: false,
+            files: file_settings(plan, self.member.id),
+            timer: Arc::new(StoppedTimer),
+        };
+        let (clock, id) = (Clock::new(rng, self.now), rng.bits());
+        let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
+        checker.histories.begin(self.node, machine.view());
+        machine.refuses_saves.set(self.refuses_saves);
+        machine.refused_loads.set(self.refused_loads);
+        machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
+        let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.needed_files());
+        let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
+        let started =
+            start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
+        if let Some(before) =
+            before.filter(|_| machine.refused_loads.get() < self.refused_loads && !self.is_legacy)
+        {
+            self.check_untouched(&before)?;
+        }
+        machine.refused_loads.set(0);
+        machine.start_digest.set(None);
+        let mut mailbox = Vec::new();
+        for call in machine.take_calls() {
+            checker.called(self.node, &call)?;
+            if let Call::Posted(event, _) = call {
+                mailbox.push(NodeEvent::Engine(event));
+            }
+        }
+        if let Ok(started) = &started
+            && !self.disk.is_off()
+        {
+            self.check(started, &machine, checker)?;
+        }
+        Ok(started.map(|started| Found { started, machine, clock, mailbox }))
+    }
+
+    /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause describes, or forgets a
+    /// promise or a vote, which no set is sure to survive. The disk is then reset, except that an operator cuts off torn records, and this
+    /// library's procedure does the restart instead.
+    fn as_legacy(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
+        // The legacy library writes through, so all its writes are durable.
+        self.disk.settle();
+        let before = self.disk.keep();
+        let died = Cell::new(false);
+        let restore: OtherRestore<'_> = &|directory, settings, target| {
+            legacy_model::restore(directory, settings, target).map_err(|no_start| match no_start {
+                legacy_model::NoStart::Failed(error) => error,
+                legacy_model::NoStart::Died(text) => {
+                    died.set(true);
+                    RestoreError {
+                        path: directory.path().to_owned(),
+                        offset: None,
+                        reason: Box::new(io::Error::other(text).into()),
+                    }
+                }
+            })
+        };
+        let outcome = self.attempt(Some(restore), rng, checker);
+        if let Ok(Ok(found)) = outcome {
+            self.disk.settle();
+            return Ok(Some(found));
+        }
+        self.disk.put_back(before);
+        match outcome {
+            Ok(Err(_)) if self.disk.cut_remains() => {
+                checker.repaired += 1;
+                checker.excuses.add(Excuse::LegacyBug, "HARD-375");
+            }
+            Ok(Err(_)) if died.get() => {
+                checker.forgotten += 1;
+                checker.excuses.add(Excuse::LegacyBug, "HARD-375");
+            }
+            Err(Violation { rule: rule @ ("PROTO-14" | "PROTO-26"), .. }) => {
+                checker.forgotten += 1;
+                checker.excuses.add(Excuse::LegacyBug, rule);
+            }
+            Ok(Err(error)) if !self.faulty => {
+                return Err(Violation::new(
+                    "HARD-375",
+                    format!("node {} does not start: {error}", self.node),
+                ));
+            }
+            Ok(_) => {}
+            Err(violation) => return Err(violation),
+        }
+        Ok(None)
+    }
+
+    /// The logs and the checkpoints, each with the number of its file.
+    fn history_files(&self) -> Vec<(PathBuf, usize)> {
+        let state = self.disk.state();
+        let is_history = |path: &Path| path.extension().is_some_and(|end| end == "log" || end == "codex");
+        let files =
+            state.names.iter().filter(|(path, _)| is_history(path) && !path.ends_with(LEGACY_GUARD_FILE));
+        files.map(|(path, file)| (path.clone(), *file)).collect()
+    }
+
+    /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the last two checkpoints.
+    fn needed_files(&self) -> Vec<(PathBuf, usize)> {
+        let decree = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
+        let mut files = self.history_files();
+        let checkpoints = files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "codex"));
+        let mut checkpoints: Vec<u64> = checkpoints.filter_map(|(path, _)| decree(path)).collect();
+        checkpoints.sort_unstable();
+        if rsl_core_storage::Disk::free_space(self.disk, Path::new(DIRECTORY))
+            .is_ok_and(|free| free < u64::MAX)
+        {
+            let first = checkpoints.iter().rev().nth(1).copied();
+            let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
+            // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
+            let next = first.map(|first| first + 1);
+            let has_next = files.iter().any(|(path, _)| is_log(path) && decree(path) == next);
+            files.retain(|(path, _)| decree(path) >= if has_next && is_log(path) { next } else { first });
+        }
+        files
+    }
+
+    /// Checks that a start keeps all history files for the next start, although the application has refused a sound checkpoint [HARD-374].
+    fn check_untouched(&self, before: &[(PathBuf, usize)]) -> Result<(), Violation> {
+        let after = self.history_files();
+        match before.iter().find(|file| !after.contains(file)) {
+            Some((path, _)) => {
+                let text = format!(
+                    "node {} gives up {} for a refusal of its application",
+                    self.node,
+                    path.display()
+                );
+                Err(Violation::new("refused load", text))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether damage has destroyed promises or votes, and the start has noticed that.
+    fn has_forgotten(&self, recovered: &Recovered) -> bool {
+        self.disk.has_been_harmed() && recovered.relearn.and_then(Promise::lost_in).is_some()
+    }
+
+    fn check(
+        &self,
+        started: &Started<SimJournal>,
+        machine: &Machine,
+        checker: &mut Checker,
+    ) -> Result<(), Violation> {
+        let (recovered, loaded, executed) =
+            (&started.recovered, machine.restored_from.get(), machine.state.progress.executed());
+        if self.has_forgotten(recovered) {
+            if self.disk.has_only_holes() {
+                checker.excuses.add(Excuse::TornAppend, "PROTO-26");
+            }
+            checker.lost_disk(self.node);
+        }
+        if recovered.executed != executed {
+            let text = format!("node {} restores {}, {executed} executed", self.node, recovered.executed);
+            return Err(Violation::new("PROTO-25", text));
+        }
+        if is_gap(recovered.relearn) && !self.has_suffered {
+            let text = format!("node {}: history is missing on an undamaged disk", self.node);
+            return Err(Violation::new("HARD-374", text));
+        }
+        let notices_loss = |note: &&Note| matches!(note, Note::LogsMissing { .. } | Note::Shortfall { .. });
+        if let Some(note) = started
+            .notes
+            .iter()
+            .find(notices_loss)
+            .filter(|_| self.soundness == Soundness::Sound && !self.has_suffered && !self.is_twin)
+        {
+            return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
+        }
+        checker.recovered(
+            self.node,
+            loaded,
+            &recovered.accepted,
+            &started.votes,
+            recovered.promised,
+            recovered.relearn,
+        )
+    }
+}
+
+/// Whether a part of the history is missing, but not all of it.
+fn is_gap(relearn: Option<Position>) -> bool {
+    relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_none())
+}
+
+/// What a restart has found.
+struct Found {
+    started: Started<SimJournal>,
+    machine: Machine,
+    clock: Clock,
+    /// The events that the application has posted during the start.
+    mailbox: Vec<NodeEvent>,
+}

@@ -1,0 +1,207 @@
+//! A replica copies a state on disk from another member: its connections, their faults, and the waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::network::End;
+use super::process::Work;
+use super::service::Store;
+use super::transfer::STALLS_PER_MILLE;
+use super::{Check, Event, World};
+use rsl_core_node::files::Watch;
+use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient, SPARES_PRIMARY};
+use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, size};
+
+/// How often a copy checks its attempts, or whether the log has caught up with the copied state.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The progress that a transfer reports at each poll. The real bytes all arrive at the end.
+const BYTES_PER_POLL: usize = 1 << 20;
+
+/// The progress of one state copy.
+#[derive(Default)]
+pub(crate) struct StateCopy {
+    attempts: Option<Attempts<usize>>,
+    connections: Vec<Connection>,
+    /// All that a source has sent.
+    received: Option<Vec<u8>>,
+    /// The time that the load of the received state takes has passed.
+    is_loaded: bool,
+    /// The position of a complete copy that waits for the log, and the time since which it waits. The simulator cannot keep the copy's file
+    /// between two events, so it writes the file again.
+    position: Option<(CopyPosition, Instant)>,
+}
+
+/// The connection of one attempt.
+struct Connection {
+    source: usize,
+    watch: Arc<Watch>,
+    /// The run of the source that has accepted the connection.
+    server: Option<End>,
+    /// The bytes that the source sends, and the remaining time of their transmission.
+    sending: Option<(Vec<u8>, Duration)>,
+    /// The fault of this connection, and the time at which it begins.
+    fault: Option<(Fault, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// Nothing arrives.
+    Silence,
+    /// The snapshot hangs, so only keep-alives arrive.
+    Hang,
+}
+
+impl World<'_> {
+    pub(crate) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
+        if copy.received.is_none() {
+            self.poll_attempts(end, &mut copy);
+            copy.is_loaded = false;
+        }
+        self.prepare_call(end.node);
+        let (node, is_healed) = (end.node, self.is_healed());
+        let known = &mut self.nodes[node];
+        let Some(process) = &mut known.process else { return Ok(()) };
+        let executor = process.machine.executor();
+        let step =
+            copy.position.map(|(position, since)| position.next_step(&process.state, self.now.since(since)));
+        if step == Some(CopyStep::Discard) {
+            (copy.received, copy.position) = (None, None);
+        }
+        let mut pause = POLL_INTERVAL;
+        if let Some(bytes) = copy.received.take_if(|_| step != Some(CopyStep::Wait)) {
+            let received = executor.receive_state(&mut &bytes[..], &Watch::default(), &process.files);
+            copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
+            self.trace.note(self.now, &[27, node as u64], || {
+                format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
+            });
+            let is_loaded = received.is_ok_and(|(mut file, position)| {
+                copy.attempts.iter_mut().for_each(Attempts::give_up);
+                if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
+                    copy.received = Some(bytes);
+                    return false;
+                } else if !std::mem::replace(&mut copy.is_loaded, true) {
+                    (copy.received, pause) = (Some(bytes), self.rng.most_of(self.plan.durations.load));
+                    return false;
+                } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
+                    known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
+                }
+                executor.load_state(&mut file, position);
+                true
+            });
+            if is_loaded {
+                self.counts.copied += 1;
+                return self.check_calls(end);
+            }
+        }
+        if let Some(process) = self.process(end) {
+            process.work = Some(Work::Copy(copy));
+        }
+        self.after(pause, Event::Worked(end));
+        Ok(())
+    }
+
+    /// Lets the sources send until one has finished its answer. If none has, the node may begin another attempt.
+    fn poll_attempts(&mut self, end: End, copy: &mut StateCopy) {
+        copy.connections.retain(|connection| !connection.watch.has_ended());
+        copy.received = copy
+            .connections
+            .iter_mut()
+            .find_map(|connection| self.let_source_send(end, connection).inspect(|_| connection.watch.end()));
+        let (links, now) = (self.links(end), self.now);
+        let Some(process) = self.nodes[end.node].process.as_mut().filter(|_| copy.received.is_none()) else {
+            return;
+        };
+        let machine_at = |address| self.network.addresses.find(end.node, address);
+        let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
+        let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
+        let Some((source, watch)) = attempts.poll(process.clock.shows(now), sources) else { return };
+        let fault = (!self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE)).then(|| {
+            let after = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
+            (self.rng.pick(&[Fault::Silence, Fault::Hang]), now + after)
+        });
+        self.trace.note(now, &[42, end.node as u64, source as u64], || {
+            format!("node {} asks {source} for its state, with the fault {fault:?}", end.node)
+        });
+        copy.connections.push(Connection { source, watch, server: None, sending: None, fault });
+    }
+
+    /// Advances one connection. When it closes, returns all that the source has sent.
+    fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
+        let Connection { source, watch, server, sending, fault } = connection;
+        let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
+        let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
+        // A hang ends with the safety phase, unless the source stays broken. A repair has only one source, and the healing waits for it.
+        let is_sound = self.is_healed() || self.is_healing_overdue();
+        let stays = fault == Some(Fault::Hang) && (!is_sound || self.outside.contains(&source));
+        let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
+        if is_silent || hangs {
+            let timeout = self.process(end)?.node.receive_timeout();
+            self.note_silence(source, timeout);
+        }
+        if is_silent {
+            return None;
+        }
+        *server = server.or(self.end(source));
+        if server.is_none() && self.other_set.is_some() {
+            return self.state_of(None, end, watch);
+        }
+        if server.is_none() || *server != self.end(source) {
+            return Some(Vec::new());
+        }
+        watch.count(KEEP_ALIVE.len());
+        watch.note_keep_alive();
+        if hangs {
+            return None;
+        }
+        let Some((_, left)) = sending else {
+            let bytes = self.state_of(Some(source), end, watch)?;
+            match split_answer(bytes.clone()) {
+                Some((Answer::State(..) | Answer::RolledBackState(..), _)) => {}
+                Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
+                    self.note_silence(source, SPARES_PRIMARY);
+                    return Some(bytes);
+                }
+                _ => return Some(bytes),
+            }
+            *sending =
+                Some((bytes, self.rng.between(Duration::ZERO, POLL_INTERVAL * 8 + self.plan.copy_takes)));
+            return None;
+        };
+        watch.count(BYTES_PER_POLL);
+        *left = left.saturating_sub(POLL_INTERVAL);
+        sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
+    }
+
+    /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the source's address.
+    fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
+        let process = self.process(end)?;
+        let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
+        let has_identity = process.state.set_identity.lock().is_some();
+        let recipient = Recipient::member(&request).expect("a state is asked for");
+        source.into_iter().for_each(|source| self.prepare_call(source));
+        let mut bytes = Vec::new();
+        let server = match source {
+            Some(source) => self.nodes[source].process.as_ref()?.machine.executor(),
+            None => self.other_set.as_ref()?.executor(),
+        };
+        if let Some(refusal) = server.refuse_member(&request) {
+            return refusal.encode().ok().map(Vec::from);
+        }
+        assert!(source.is_some() || !has_identity, "a member of another set offers its state [V7-45]");
+        // An error is ignored here, because the receiver has to notice a truncated state.
+        let _ = server.serve_state(recipient, &mut bytes);
+        if !self.is_healed() && self.rng.chance(100) {
+            // A cut near the end leaves the state whole, and removes only the ballot that follows it.
+            let most = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);
+            bytes.truncate(bytes.len() - self.rng.index(most + 1));
+        }
+        Some(bytes)
+    }
+}
+
+pub(crate) fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
+    let rest =
+        bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok().filter(|size| *size <= bytes.len())?);
+    Some((Answer::decode(&bytes.into()).ok()?, rest))
+}

@@ -1,0 +1,273 @@
+//! An operator makes the directories of a new set with the shipped tools, on a machine whose power fails during and after their runs.
+
+use std::fmt::Display;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::disk::{Crash, SimDisk};
+use super::process::DIRECTORY;
+use crate::checks::checker::Violation;
+use crate::rng::Rng;
+use rsl_core_node::files::receive_state;
+use rsl_core_protocol::format::FileName;
+use rsl_core_protocol::types::{Decree, DirectoryId, MemberSet, Node};
+use rsl_core_storage::tools::{
+    self, BackupFile, Exactly, NewMember, NewSet, RestorePoint, Timekeeping, Until,
+};
+use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor, read_lineage};
+
+/// The working directory of the new members.
+pub(crate) const NEW_SET_DIRECTORY: &str = "new";
+pub(crate) const BACKUP_PATH: &str = "backups/latest";
+const EARLIER_BACKUP: &[u8] = b"an earlier backup";
+
+/// How a new set is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tool {
+    /// `rsl recover`, from all surviving directories.
+    Recover,
+    /// `rsl convert --members`, from the first surviving directory.
+    Convert,
+    /// `rsl backup` of a running member, then `rsl restore`, most often with the logs of any node up to a cut.
+    Restore,
+}
+
+impl Tool {
+    pub(crate) const MIX: [Tool; 5] =
+        [Tool::Recover, Tool::Recover, Tool::Convert, Tool::Restore, Tool::Restore];
+}
+
+/// Why there is no new set.
+pub(crate) enum NoSet {
+    /// A tool does not accept what it was given.
+    Refused(String),
+    Violation(Violation),
+}
+
+pub(crate) fn refused(why: impl Display) -> NoSet {
+    NoSet::Refused(why.to_string())
+}
+
+fn violated(text: impl Display) -> NoSet {
+    NoSet::Violation(Violation::new("tools", text.to_string()))
+}
+
+fn is_usable(state: &mut CheckpointReader) -> bool {
+    state.verify_rest().is_ok()
+}
+
+pub(crate) fn directory_of(node: &Node) -> PathBuf {
+    Path::new(NEW_SET_DIRECTORY).join(node.id.to_string())
+}
+
+/// The operator's machine.
+pub(crate) struct Workstation {
+    pub(crate) files: SimDisk,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) rng: Rng,
+}
+
+impl Workstation {
+    pub(crate) fn new(seed: u64) -> Workstation {
+        let files = SimDisk::with_directory(Path::new(NEW_SET_DIRECTORY));
+        Workstation { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
+    }
+
+    /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a random write. Repeating the
+    /// tool must then succeed. Its result must survive another power failure.
+    fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
+        let (before, changes) = (self.files.keep(), self.files.changes());
+        let mut result = tool(self)?;
+        if self.rng.chance(600) {
+            let calls = self.rng.below(self.files.changes() - changes);
+            self.files.put_back(before);
+            self.files.arm(calls);
+            result = match tool(self) {
+                Err(NoSet::Refused(_)) => {
+                    self.files.crash(Crash::Power, &mut self.rng);
+                    tool(self).map_err(|error| match error {
+                        NoSet::Refused(why) => {
+                            violated(format_args!("a tool cannot be repeated after a power failure: {why}"))
+                        }
+                        violation @ NoSet::Violation(_) => violation,
+                    })?
+                }
+                ended => ended?,
+            };
+        }
+        self.files.crash(Crash::Power, &mut self.rng);
+        Ok(result)
+    }
+
+    /// Where the copy of the disk of a node is.
+    pub(crate) fn copy_of(node: usize) -> PathBuf {
+        PathBuf::from(format!("old-{node}"))
+    }
+
+    /// Copies the disk of a node, and makes the copy independent of its journal. `None` if it has no history.
+    pub(crate) fn fetch(&mut self, node: usize, from: &SimDisk) -> Result<Option<Survivor>, NoSet> {
+        let place = Workstation::copy_of(node);
+        self.files.copy_from(from, Path::new(""), &place);
+        let path = place.join(DIRECTORY);
+        self.run_conversion(&path, None)?;
+        if tools::without_history(&*self.disk, &path).is_some() {
+            return Ok(None);
+        }
+        tools::examine_survivor(&self.disk, &path, &mut is_usable)
+            .map_err(refused)?
+            .map(Some)
+            .map_err(refused)
+    }
+
+    fn run_conversion(&mut self, path: &Path, members: Option<&[Node]>) -> Result<(), NoSet> {
+        self.run(|station| {
+            let mut conversion = Conversion::new(&station.disk, path);
+            conversion.members = members.map(<[Node]>::to_vec);
+            let problems = tools::convert(&conversion, false, &mut is_usable).map_err(refused)?.problems;
+            if problems.is_empty() { Ok(()) } else { Err(refused(problems.join("; "))) }
+        })
+    }
+
+    pub(crate) fn convert(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
+        self.run_conversion(from.path(), Some(nodes))?;
+        nodes.iter().for_each(|node| self.files.copy_from(&self.files, from.path(), &directory_of(node)));
+        Ok(())
+    }
+
+    pub(crate) fn recover(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
+        self.run(|Workstation { disk, rng, .. }| {
+            let made: Vec<_> =
+                nodes.iter().map(directory_of).filter(|path| disk.list(path).is_ok()).collect();
+            if made.len() == nodes.len() {
+                return Ok(());
+            }
+            // All directories must come from one run of the tool, because each run draws a new identity for the set.
+            for path in made {
+                disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
+            }
+            let into = Path::new(NEW_SET_DIRECTORY);
+            let stage = &into.join(format!("recover-{}", rng.bits()));
+            tools::create_directories(&**disk, stage).map_err(refused)?;
+            let mut random = || Ok((u128::from(rng.bits()) + 1).to_le_bytes());
+            NewSet { nodes, into, stage, now: 0 }.make(disk, from, &mut random).map(drop).map_err(refused)
+        })
+    }
+
+    /// Replaces an earlier backup with the bytes of a checkpoint.
+    pub(crate) fn back_up_checkpoint(&mut self, bytes: &[u8]) -> Result<Decree, NoSet> {
+        self.back_up(bytes, |file, stream| {
+            file.write_checkpoint(&mut Exactly(stream.take(bytes.len() as u64)))
+        })
+    }
+
+    /// Replaces an earlier backup with a state on disk. The tuple is the member's answer, and `sent` is the state that followed it.
+    pub(crate) fn back_up_state(
+        &mut self,
+        (decree, number, members): (Decree, u32, MemberSet),
+        sent: &[u8],
+    ) -> Result<Decree, NoSet> {
+        self.back_up(sent, |file, mut stream| {
+            file.write_state(decree, number, members.clone(), |into| receive_state(&mut stream, into))
+        })
+    }
+
+    /// Makes a backup from a state and a constructed header, as for a state on disk. No fault is injected.
+    pub(crate) fn put_state(
+        &mut self,
+        (decree, number, members): (Decree, u32, MemberSet),
+        state: &[u8],
+    ) -> Result<Decree, NoSet> {
+        let path = Path::new(BACKUP_PATH);
+        tools::create_directories(&*self.disk, &path.with_file_name("")).map_err(violated)?;
+        let file = BackupFile { disk: &self.disk, path, random: 0, protect: &|_, _| Ok(()) };
+        file.write_state(decree, number, members, |into| into.write_all(state)).map_err(violated)
+    }
+
+    /// Replaces an earlier backup with what a member has sent. The connection breaks at the first attempt.
+    fn back_up(
+        &mut self,
+        sent: &[u8],
+        write: impl Fn(BackupFile<'_>, &[u8]) -> std::io::Result<Decree>,
+    ) -> Result<Decree, NoSet> {
+        let path = Path::new(BACKUP_PATH);
+        let attempt = |station: &mut Workstation, stream: &[u8]| {
+            write(
+                BackupFile { disk: &station.disk, path, random: station.rng.bits(), protect: &|_, _| Ok(()) },
+                stream,
+            )
+            .map_err(refused)
+        };
+        self.disk.create_dir(&path.with_file_name("")).map_err(violated)?;
+        attempt(self, sent)?;
+        let whole = self.files.get(path);
+        self.files.put(path, EARLIER_BACKUP);
+        self.files.settle();
+        let broken = &sent[..self.rng.index(sent.len())];
+        // A cut may remove only the ballot after the state. The backup then succeeds, and must be complete.
+        if attempt(self, broken).is_ok() && self.files.get(path) != whole {
+            return Err(violated("a part of a state is taken for a backup"));
+        }
+        let decree = self.run(|station| {
+            let found = station.files.get(path);
+            if found != whole && found.as_deref() != Some(EARLIER_BACKUP) {
+                return Err(violated("a failed backup has destroyed the earlier one"));
+            }
+            attempt(station, sent)
+        })?;
+        if self.files.get(path) == whole {
+            Ok(decree)
+        } else {
+            Err(violated("a power failure takes a finished backup"))
+        }
+    }
+
+    pub(crate) fn restore(&mut self, nodes: &[Node]) -> Result<(), NoSet> {
+        let backup = Path::new(BACKUP_PATH);
+        let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
+        let members = tools::restored_members(&header, nodes.to_vec());
+        nodes.iter().map(directory_of).try_for_each(|own| {
+            self.run(|station| {
+                // A directory that has its checkpoint counts as complete. If it is not, its start will fail.
+                if station.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
+                    return Ok(());
+                }
+                tools::restore_directory(&station.disk, backup, &own, members.clone()).map_err(refused)
+            })
+        })
+    }
+
+    /// Restores the backup and the logs in `dir`, with a separate run of the tool for each member.
+    pub(crate) fn restore_until(
+        &mut self,
+        dir: &Path,
+        until: Until,
+        timekeeping: Timekeeping,
+        nodes: &[Node],
+    ) -> Result<(), NoSet> {
+        for node in nodes {
+            let own = &directory_of(node);
+            self.run(|Workstation { files, disk, rng }| {
+                let point = RestorePoint::find(disk, Path::new(BACKUP_PATH), dir, until, timekeeping)
+                    .map_err(refused)?;
+                if files.get(&own.join(FileName::Checkpoint(point.backup_decree()).to_string())).is_some() {
+                    return Ok(());
+                }
+                let has_identity = read_lineage(&**disk, own).is_ok_and(|lineage| lineage.is_some());
+                if has_identity
+                    && tools::plan_start(disk, own, Some(Arc::default()), 0, &mut is_usable).outcome.is_ok()
+                {
+                    return Err(violated("an interrupted restore starts under the identity of the new set"));
+                }
+                let directory = DirectoryId::from_bytes((u128::from(rng.bits()) + 1).to_le_bytes())
+                    .expect("it is not zero");
+                let members = &point.members(nodes.to_vec());
+                point
+                    .make(own, NewMember { id: node.id, members, token: "", directory, now: 0 })
+                    .map(drop)
+                    .map_err(refused)
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,411 @@
+//! The learn port: votes and checkpoints on their way from one replica's files to another's [XFER-1].
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::network::End;
+use super::process::Process;
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use crate::plan::address;
+use rsl_core_node::files::{Files, Sending};
+use rsl_core_node::{Action, NodeEvent, NodeState, Offer};
+use rsl_core_protocol::engine::{
+    CheckpointInfo, Command, Event as EngineEvent, FetchId, FetchKind, FetchOutcome,
+};
+use rsl_core_protocol::format::{Record, RecordStream, StreamError};
+use rsl_core_protocol::types::{Decree, Instant, Position};
+use rsl_core_protocol::wire::Message;
+use rsl_core_storage::PublishError;
+
+/// The id of a transfer that the application has asked for. The engine's own ids never get that high.
+const APPLICATION_FETCH: FetchId = FetchId(u64::MAX);
+/// Longest record of a stream.
+pub(crate) const RECORD_LIMIT: u64 = 100 << 20;
+/// How often a transfer checks whether a silent source answers again.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Per 1000 transfers before the healing, how many stall permanently at some point.
+pub(crate) const STALLS_PER_MILLE: u64 = 60;
+
+/// A transfer a replica has asked for.
+#[derive(Debug)]
+pub(crate) struct Transfer {
+    pub(crate) kind: FetchKind,
+    pub(crate) request: Bytes,
+    /// The address that was asked, and the machine that has it.
+    from: SocketAddrV4,
+    pub(crate) source: usize,
+    /// The receiver knew the identity of its set when it asked.
+    had_identity: bool,
+    /// The run of the source that serves the transfer.
+    pub(crate) server: Option<End>,
+    /// Received and not yet taken.
+    pub(crate) received: Vec<u8>,
+    /// Records received.
+    pub(crate) records: u64,
+    /// Pieces received.
+    pieces: usize,
+    /// The index of a piece that never arrives.
+    lost_piece: Option<usize>,
+    /// The receiver's clock when the source fell silent.
+    silent_since: Option<Instant>,
+}
+
+/// A piece of an answer.
+#[derive(Clone, Debug)]
+pub(crate) struct Piece {
+    pub(crate) bytes: Bytes,
+    pub(crate) last: bool,
+    index: usize,
+}
+
+/// Records from an intact log which prove that a decree is chosen.
+pub(crate) struct Lesson {
+    fetch: FetchId,
+    chosen: Decree,
+    /// The learner's newest vote before these records arrived.
+    accepted: Position,
+}
+
+impl Transfer {
+    /// The complete records received so far; an error ends the transfer.
+    pub(crate) fn take_records(&mut self) -> Result<Vec<Record>, StreamError> {
+        let mut records = Vec::new();
+        let mut stream = RecordStream::new(&self.received[..], RECORD_LIMIT);
+        let outcome = loop {
+            match stream.next_record() {
+                Ok(Some(record)) => records.push(record),
+                // The last record is incomplete, and its rest is in flight.
+                Ok(None) | Err(StreamError::Io(_)) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        let taken = usize::try_from(stream.offset()).unwrap_or(usize::MAX);
+        self.received.drain(..taken);
+        self.records += records.len() as u64;
+        if records.is_empty() {
+            outcome?;
+        }
+        Ok(records)
+    }
+}
+
+/// The answer of a replica's learn server. It is empty if the replica has nothing to give [XFER-3] [XFER-5].
+pub(crate) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if state.serves(request.header()) {
+        files.answer_fetch(state, request, &mut bytes, &|_, _| {}).expect("a vector takes all bytes");
+    }
+    bytes
+}
+
+impl World<'_> {
+    pub(crate) fn fetch(
+        &mut self,
+        end: End,
+        fetch: FetchId,
+        from: SocketAddrV4,
+        request: &Message,
+        kind: FetchKind,
+    ) -> Check {
+        let request = request.encode().map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
+        // The machine may have moved since its last answer. Nobody listens at its old address then.
+        let found = self.network.addresses.find(end.node, from);
+        let source = found.unwrap_or(end.node);
+        self.trace.note(self.now, &[11, end.node as u64, source as u64], || {
+            format!("node {} fetches {kind:?} from {source}", end.node)
+        });
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let transfer = Transfer {
+            kind,
+            request,
+            from,
+            source,
+            had_identity: process.state.set_identity.lock().is_some(),
+            server: None,
+            received: Vec::new(),
+            records: 0,
+            pieces: 0,
+            lost_piece: None,
+            silent_since: None,
+        };
+        if kind == FetchKind::Votes {
+            process.last_source = source;
+        }
+        process.transfers.insert(fetch, transfer);
+        let pause = self.rng.millis(0, 30);
+        self.after(
+            pause,
+            if found.is_some() { Event::Serve(end, fetch) } else { Event::TransferFails(end, fetch) },
+        );
+        Ok(())
+    }
+
+    /// What a learner must learn from the inputs of a turn, if they consist only of fetched records.
+    pub(crate) fn lesson(&self, end: End, events: &[NodeEvent]) -> Option<Lesson> {
+        let ([NodeEvent::Engine(EngineEvent::Fetched { fetch, records })]
+        | [
+            NodeEvent::Engine(EngineEvent::Fetched { fetch, records }),
+            NodeEvent::Engine(EngineEvent::FetchEnded { .. }),
+        ]) = events
+        else {
+            return None;
+        };
+        let process = self.nodes[end.node].process.as_ref()?;
+        let status = process.node.status();
+        let chosen = records.iter().filter_map(|record| match record {
+            Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
+                Some(vote.chosen_before())
+            }
+            Record::Vote(_) | Record::Prepare(_) | Record::Decision(_) => None,
+        });
+        let source = &self.nodes[process.last_source];
+        // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
+        let served = source.process.as_ref()?.node.status().log_range;
+        let checkpoint = served.checkpointed_decree;
+        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log fits only if those were chosen.
+        let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
+        let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
+        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache has that vote too.
+        let chosen = chosen.max().filter(|_| {
+            is_intact
+                && !is_attempt
+                && status.accepted.decree > checkpoint
+                && self.checker.history.is_linked_at(status.accepted)
+        })?;
+        Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
+    }
+
+    /// Checks that a learner accepts what an intact log holds after its checkpoint, because no other source may be left [V7-18].
+    pub(crate) fn check_learned(&mut self, end: End, lesson: &Lesson, actions: &[Action]) -> Check {
+        let gives_up = actions
+            .iter()
+            .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == lesson.fetch));
+        let Some(process) = self.process(end).filter(|_| gives_up) else { return Ok(()) };
+        let (Lesson { chosen, accepted, .. }, source) = (lesson, process.last_source);
+        if process.node.status().accepted == *accepted && accepted.decree < *chosen {
+            let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
+            return Err(Violation::new("V7-18", text));
+        }
+        Ok(())
+    }
+
+    /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as new [XFER-26].
+    pub(crate) fn copy_state(&mut self, node: usize, source: usize) -> Check {
+        let Some(end) = self.end(node).filter(|_| source != node) else { return Ok(()) };
+        let Some(server) = self.end(source) else { return Ok(()) };
+        let links = self.links(end);
+        let range = self.process(server).map(|process| process.node.status().log_range);
+        let (Some(process), Some(offered)) = (self.process(end), range) else { return Ok(()) };
+        let sources = process.node.checkpoint_sources(links);
+        let may_ask =
+            sources.peers.contains(&address(source)) && !process.transfers.contains_key(&APPLICATION_FETCH);
+        match sources.judge(&offered, &process.files) {
+            Offer::Copy(request, CheckpointInfo { decree, size }) if may_ask => {
+                let kind = FetchKind::Checkpoint { decree, size, promised: sources.promised };
+                self.fetch(end, APPLICATION_FETCH, address(source), &request, kind)
+            }
+            Offer::Copy(..) | Offer::Same(_) | Offer::TooOld => Ok(()),
+        }
+    }
+
+    /// A learn request reaches its server, which sends what it has in pieces.
+    pub(crate) fn serve(&mut self, end: End, fetch: FetchId) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(transfer) = process.transfers.get(&fetch) else { return Ok(()) };
+        let (source, bytes, had_identity) =
+            (transfer.source, transfer.request.clone(), transfer.had_identity);
+        let request =
+            Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
+        let is_silent =
+            self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
+        if self.waits_for_source(end, fetch, is_silent, Event::Serve(end, fetch)) {
+            return Ok(());
+        }
+        let Some(server) = self.end(source) else {
+            if self.other_set.as_ref().is_some_and(|other| other.state.serves(request.header()))
+                && had_identity
+            {
+                return Err(Violation::new("V7-45", format!("node {} fetches from another set", end.node)));
+            }
+            let refusal = self.rng.millis(0, 30);
+            self.after(refusal, Event::TransferFails(end, fetch));
+            return Ok(());
+        };
+        self.rot_before_transfer(server, &request);
+        let Some(serving) = self.process(server) else { return Ok(()) };
+        let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
+        if let Message::FetchCheckpoint(header) = &request
+            && !bytes.is_empty()
+            && !bytes.starts_with(b"RSLRESUM")
+        {
+            self.note_sent_checkpoint(server, header.decree);
+        }
+        let breaks = !self.is_healed() && self.rng.chance(100);
+        let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
+        if let (Message::FetchCheckpoint(header), Some(serving)) = (&request, self.process(server))
+            && sent < bytes.len()
+        {
+            serving.files.note_sending(header.decree, Sending::Broken);
+        }
+        let pieces = 1 + self.rng.index(4);
+        let lost_piece =
+            (!self.is_healed() && self.rng.chance(STALLS_PER_MILLE)).then(|| self.rng.index(pieces));
+        if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
+            (transfer.server, transfer.lost_piece) = (Some(server), lost_piece);
+        }
+        let slow = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
+        let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
+        let mut at = if is_copy { self.now + self.plan.copy_takes } else { self.now };
+        let mut from = 0;
+        for index in 0..pieces {
+            at = at + self.rng.millis(0, slow) + Duration::from_micros(1);
+            let last = index + 1 == pieces;
+            let to = if last { sent } else { from + self.rng.index(sent - from + 1) };
+            let piece = Piece { bytes: bytes.slice(from..to), last, index };
+            from = to;
+            self.at(at, Event::Piece(end, fetch, piece));
+        }
+        Ok(())
+    }
+
+    /// Whether nothing of `source` reaches `node` now, not even the refusal of a connection.
+    pub(crate) fn is_silent(&self, source: usize, node: usize) -> bool {
+        let passes =
+            self.network.passes(node, source, self.now) && self.network.passes(source, node, self.now);
+        !passes || self.nodes[source].process.as_ref().is_some_and(|process| process.frozen_until > self.now)
+    }
+
+    /// Records a silent source after the healing, because it may cost the majority one receive timeout.
+    pub(crate) fn note_silence(&mut self, source: usize, timeout: Duration) {
+        if self.is_healed() {
+            let longest = self.silent_sources.entry(source).or_default();
+            *longest = timeout.max(*longest);
+        }
+    }
+
+    /// While the source is silent, retries the event `again`, and returns true. The receive timeout ends the transfer [XFER-53].
+    fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return true };
+        let (shown, timeout) = (process.clock.shows(now), process.node.receive_timeout());
+        let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
+        transfer.silent_since = is_silent.then(|| transfer.silent_since.unwrap_or(shown));
+        let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
+        self.note_silence(source, timeout);
+        if shown.since(since) < timeout {
+            self.after(POLL_INTERVAL, again);
+        } else {
+            self.trace.note(now, &[41, end.node as u64], || {
+                format!("node {} hears nothing from {source}", end.node)
+            });
+            self.give(end, EngineEvent::SourceSilent(fetch));
+            self.transfer_fails(end, fetch);
+        }
+        true
+    }
+
+    pub(crate) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
+        let again = Event::Piece(end, fetch, piece.clone());
+        if piece.index > transfer.pieces {
+            // An earlier piece was postponed, and a stream keeps its order.
+            self.after(POLL_INTERVAL, again);
+            return Ok(());
+        }
+        let (source, server, is_lost) =
+            (transfer.source, transfer.server, transfer.lost_piece == Some(piece.index));
+        let is_silent =
+            is_lost || self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
+        if self.waits_for_source(end, fetch, is_silent, again) {
+            return Ok(());
+        } else if self.end(source) != server {
+            self.transfer_fails(end, fetch);
+            return Ok(());
+        }
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
+        transfer.pieces += 1;
+        transfer.received.extend_from_slice(&piece.bytes);
+        match transfer.kind {
+            FetchKind::Votes => {
+                let records = match transfer.take_records() {
+                    Ok(records) => records,
+                    Err(error) => {
+                        let text = format!("stream of node {source}: {error}");
+                        return Err(Violation::new("XFER-22", text));
+                    }
+                };
+                let empty = transfer.records == 0 && transfer.received.is_empty();
+                if piece.last {
+                    process.transfers.remove(&fetch);
+                    self.counts.learned += u64::from(!empty);
+                }
+                if !records.is_empty() {
+                    self.give(end, EngineEvent::Fetched { fetch, records });
+                }
+                if piece.last {
+                    let outcome = FetchOutcome::VotesEnded { empty };
+                    self.give(end, EngineEvent::FetchEnded { fetch, outcome });
+                }
+                Ok(())
+            }
+            FetchKind::Checkpoint { .. } if piece.last => self.copy(end, fetch),
+            FetchKind::Checkpoint { .. } => Ok(()),
+        }
+    }
+
+    /// Stores a copied checkpoint after its last piece has arrived. The bytes may be incomplete.
+    fn copy(&mut self, end: End, fetch: FetchId) -> Check {
+        let faulty = self.disk_is_faulty(end.node);
+        self.nodes[end.node].disk.set_now(self.now.since(Instant(0)));
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(transfer) = process.transfers.remove(&fetch) else { return Ok(()) };
+        let outcome = match copy(process, fetch, &transfer) {
+            Ok(CheckpointInfo { decree, size }) => {
+                self.counts.copied += 1;
+                self.verify_checkpoint(end, decree)?;
+                FetchOutcome::CheckpointCopied { decree, size }
+            }
+            Err(PublishError::Io(error)) if !faulty && !transfer.received.starts_with(b"RSLRESUM") => {
+                return Err(Violation::new("XFER-23", format!("node {} copies: {error}", end.node)));
+            }
+            Err(_) => FetchOutcome::CheckpointFailed,
+        };
+        self.trace
+            .note(self.now, &[12, end.node as u64], || format!("node {} copies: {outcome:?}", end.node));
+        self.copied(end, fetch, outcome);
+        Ok(())
+    }
+
+    /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it succeeded [XFER-27].
+    fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
+        if fetch != APPLICATION_FETCH {
+            self.give(end, EngineEvent::FetchEnded { fetch, outcome });
+        } else if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
+            self.counts.installed += 1;
+            self.command(end, Command::InstallCheckpoint(CheckpointInfo { decree, size }));
+        }
+    }
+
+    pub(crate) fn transfer_fails(&mut self, end: End, fetch: FetchId) {
+        let Some(process) = self.process(end) else { return };
+        let Some(transfer) = process.transfers.remove(&fetch) else { return };
+        let outcome = match transfer.kind {
+            FetchKind::Votes => FetchOutcome::VotesEnded { empty: false },
+            FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
+        };
+        self.copied(end, fetch, outcome);
+    }
+}
+
+fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<CheckpointInfo, PublishError> {
+    let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
+        return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
+    };
+    let from = (fetch != APPLICATION_FETCH && !process.node.is_legacy()).then_some(transfer.from);
+    process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
+}

@@ -1,0 +1,394 @@
+//! Operators give wishes to any member, through the entrance of the tool. They repeat, interrupt and cancel them, and work two at a time.
+//! The nodes take all steps [V7-56].
+//!
+//! | rule | broken when |
+//! |---|---|
+//! | false success | a caller hears that its wish is committed, and no configuration since the call has it |
+//! | moved without its directory | a voter may get the address of another machine |
+//! | left without a handover | a primary proposes a step that takes its own vote |
+//! | two early votes | an unfinished change has given more than one member a vote |
+
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use super::addresses::learn_address;
+use super::disk::Crash;
+use super::network::End;
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use crate::checks::soundness::voters_of;
+use crate::plan::{member, node_of};
+use rsl_core_node::{Change, Wish, WishState};
+use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
+use rsl_core_protocol::types::{Configuration, Decree, MemberSet, Node};
+use rsl_core_protocol::wire::admin::Edit;
+use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
+
+/// The questions of a call use this connection number plus twice its index, and those to old addresses the next one.
+const FIRST_CONNECTION: u64 = 1 << 61;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One attempt of an operator at one member.
+#[derive(Debug)]
+struct Call {
+    at: End,
+    edit: Edit,
+    is_repeated: bool,
+    /// The newest configuration that was decided when the first attempt began.
+    newest: u32,
+    questions: Change,
+    /// Each answer, with the machine that has given it and whether the question went to an old address.
+    answers: Vec<(usize, bool, (StatusResponse, Option<Announcement>))>,
+    /// What the node reports, once it has the wish.
+    states: Option<mpsc::Receiver<WishState>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Operators {
+    calls: Vec<Call>,
+    /// The configurations and decrees of the changes that primaries have proposed.
+    proposed: BTreeSet<(u32, Decree)>,
+}
+
+impl Operators {
+    /// A restore of all machines takes the set back to an earlier configuration, also for the open calls.
+    pub(crate) fn note_restore(&mut self) {
+        for call in &mut self.calls {
+            call.newest = 0;
+        }
+    }
+}
+
+/// Whether the edit's result holds in this list. A cancellation has no list of its own.
+fn holds(members: &MemberSet, edit: &Edit) -> bool {
+    let has = |node: &Node| members.nodes.contains(node);
+    match edit {
+        Edit::Add(node) => has(node),
+        Edit::Move(node) => has(node) || has(&node.voting(false)),
+        Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),
+        Edit::Promote(id) | Edit::Demote(id) => {
+            members.get(*id).is_some_and(|node| node.is_voting() == matches!(edit, Edit::Promote(_)))
+        }
+        Edit::Remove(id) => !members.contains(*id),
+        _ => false,
+    }
+}
+
+impl World<'_> {
+    /// Asks for the wanted members, as a whole list or as the one edit that leads to them.
+    pub(crate) fn wish_for(&mut self, present: &MemberSet, wanted: &MemberSet) {
+        let added: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
+        let left: Vec<&Node> = present.nodes.iter().filter(|node| !wanted.contains(node.id)).collect();
+        let edit = match (&added[..], &left[..]) {
+            ([node], []) if self.rng.chance(500) => Edit::Add(Node::clone(node)),
+            ([], [node]) if self.rng.chance(500) => Edit::Remove(node.id),
+            _ => Edit::Set(wanted.nodes.clone()),
+        };
+        self.state_wish(edit, None);
+        self.hinder_successors(wanted);
+        for _ in 0..self.rng.below(3) {
+            let pause = self.rng.any_scale(Duration::from_secs(3));
+            self.after(pause, Event::InterruptWish);
+        }
+        // A second operator takes the change back, or changes the member that it adds. Beside a liar that could cost the honest majority.
+        for _ in 0..if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 } {
+            let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
+            for node in &added {
+                edits.extend([
+                    Edit::Remove(node.id),
+                    Edit::Promote(node.id),
+                    Edit::Add(node.voting(self.plan.non_voting == 0)),
+                ]);
+            }
+            let (pause, edit) = (self.rng.any_scale(Duration::from_secs(4)), self.rng.index(edits.len()));
+            self.after(pause, Event::Wish(edits.swap_remove(edit), None));
+        }
+    }
+
+    /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while.
+    fn hinder_successors(&mut self, wanted: &MemberSet) {
+        let voters = voters_of(wanted);
+        if self.is_healed() || self.open().iter().any(|primary| voters.contains(&primary.node)) {
+            return;
+        }
+        for node in voters {
+            let until = self.now + self.rng.millis(200, 12_000);
+            match self.rng.below(4) {
+                0 => self.nodes[node].conditions.unelectable = until,
+                1 => self.nodes[node].conditions.slow_execution = until,
+                _ => {}
+            }
+        }
+    }
+
+    /// Begins a call at any running member. `repeats`: the index of the attempt that has had no result.
+    pub(crate) fn state_wish(&mut self, edit: Edit, repeats: Option<usize>) {
+        let is_member = |end: &End| {
+            let process = self.nodes[end.node].process.as_ref();
+            !self.is_legacy(end.node)
+                && process.is_some_and(|process| {
+                    process.state.configuration.lock().members.contains(member(end.node))
+                })
+        };
+        let running: Vec<End> =
+            (0..self.plan.size()).filter_map(|node| self.end(node)).filter(is_member).collect();
+        if running.is_empty() || self.is_healed() {
+            return;
+        }
+        let (at, now, index) = (self.rng.pick(&running), self.now, self.operators.calls.len());
+        self.trace
+            .note(now, &[44, at.node as u64], || format!("node {} gets the wish {index}: {edit:?}", at.node));
+        let Some(process) = self.process(at) else { return };
+        let question = Engine::question_for_newcomers(process.state.progress.version());
+        let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, false) else {
+            return;
+        };
+        let (new, old) = (
+            questions.members.nodes.iter().map(|node| (0, node)),
+            questions.left_behind().map(|node| (1, node)),
+        );
+        for (is_old, node) in new.chain(old) {
+            let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + is_old);
+            self.ask_at(connection, at, learn_address(node), question.clone());
+        }
+        let decided = self.configuration_floor();
+        let newest = repeats.map_or(decided, |earlier| self.operators.calls[earlier].newest);
+        let patience =
+            if questions.members.nodes.is_empty() { Duration::ZERO } else { self.rng.millis(50, 1000) };
+        let is_repeated = repeats.is_some();
+        self.operators.calls.push(Call {
+            at,
+            edit,
+            is_repeated,
+            newest,
+            questions,
+            answers: Vec::new(),
+            states: None,
+        });
+        self.after(patience, Event::Call(index));
+    }
+
+    /// Intercepts a message that answers a question of a call. Returns whether it was one.
+    pub(crate) fn takes_answer_for_wish(
+        &mut self,
+        from: End,
+        ConnectionId(connection): ConnectionId,
+        message: &Message,
+        announcement: Option<Announcement>,
+    ) -> bool {
+        let Some(number) =
+            connection.checked_sub(FIRST_CONNECTION).and_then(|number| usize::try_from(number).ok())
+        else {
+            return false;
+        };
+        if let Message::StatusResponse(answer) = message {
+            self.operators.calls[number / 2].answers.push((
+                from.node,
+                number % 2 == 1,
+                (*answer, announcement),
+            ));
+        }
+        true
+    }
+
+    /// Reviews the answers and hands the wish to the node, or reads what the node has reported.
+    pub(crate) fn continue_call(&mut self, index: usize) -> Check {
+        let Some(states) = &self.operators.calls[index].states else { return self.submit_wish(index) };
+        let (mut last, mut is_open) = (None, true);
+        while is_open && !matches!(last, Some(WishState::Recorded(_) | WishState::Done)) {
+            match states.try_recv() {
+                Ok(state) => last = Some(state),
+                Err(mpsc::TryRecvError::Empty) => break,
+                Err(mpsc::TryRecvError::Disconnected) => is_open = false,
+            }
+        }
+        self.trace.explain(|| {
+            last.iter().filter(|_| !is_open).map(|state| format!("wish {index} ends: {state:?}")).collect()
+        });
+        match last {
+            Some(WishState::Recorded(_) | WishState::Done) => return self.check_success(index),
+            Some(WishState::Refused(_) | WishState::Invalid(_)) => {}
+            _ if is_open => self.after(POLL_INTERVAL, Event::Call(index)),
+            // The caller has given up, or its member has ended.
+            _ if self.rng.chance(600) => {
+                self.after(POLL_INTERVAL, Event::Wish(self.operators.calls[index].edit.clone(), Some(index)))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn submit_wish(&mut self, index: usize) -> Check {
+        let Call { at, edit, is_repeated, questions, answers, .. } = &self.operators.calls[index];
+        let answer = |node: &Node, is_old: bool| {
+            let is_from =
+                |machine: usize| learn_address(self.network.addresses.of(machine)) == learn_address(node);
+            answers.iter().find(|(machine, old, _)| *old == is_old && is_from(*machine))
+        };
+        let probe = |node: &Node, is_old| (node.id, answer(node, is_old).map(|(.., answer)| *answer));
+        let probes: Vec<Probe> = questions.members.nodes.iter().map(|node| probe(node, false)).collect();
+        let at_old: Vec<Probe> = questions.left_behind().map(|node| probe(node, true)).collect();
+        let machine_of = |old: &Node| Some((old.id, answer(questions.members.get(old.id)?, false)?.0));
+        let moved_voters: Vec<_> =
+            questions.left_behind().filter(|old| old.is_voting()).filter_map(machine_of).collect();
+        let impostor = moved_voters
+            .into_iter()
+            .find(|(id, machine)| *id != member(*machine) && self.is_empty_twin(*machine));
+        let (at, edit, is_repeated, questions, now) =
+            (*at, edit.clone(), *is_repeated, questions.clone(), self.now);
+        // The caller gives up after this many progress reports, or never.
+        let mut looks = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
+        let (sender, states) = mpsc::channel();
+        let watch = Box::new(move |state: &WishState| {
+            looks = looks.saturating_sub(1);
+            // A call of the library keeps waiting after the check of its answer.
+            let _ = sender.send(state.clone());
+            looks > 0
+        });
+        self.wake_soon(at);
+        let Some(process) = self.process(at) else { return Ok(()) };
+        let (node, state) = (&mut process.node, &process.state);
+        let reviewed = questions
+            .review_newcomers(state, probes.clone(), |members, probes| node.introduce(&members, &probes))
+            .and_then(|newcomers| questions.review_moves(&probes, &at_old).map(|()| newcomers));
+        let Ok(newcomers) = reviewed else {
+            self.trace.note(now, &[54], || format!("wish {index} is refused: {reviewed:?}"));
+            return Ok(());
+        };
+        if let Some((id, machine)) = impostor {
+            return Err(Violation::new(
+                "moved without its directory",
+                format!("node {machine} may take the place of member {id}"),
+            ));
+        }
+        process.node.wish(
+            process.clock.shows(now),
+            Wish { edit, cookie: None, is_repeated, is_forced: false, newcomers, watch },
+        );
+        self.operators.calls[index].states = Some(states);
+        self.after(POLL_INTERVAL, Event::Call(index));
+        Ok(())
+    }
+
+    /// Checks that the set has wanted the result of a successful call at some moment since the call began.
+    fn check_success(&mut self, index: usize) -> Check {
+        // Versions before 4 do not carry every port.
+        if !self.plan.lowest.has_string_ids() {
+            return Ok(());
+        }
+        let Call { at, edit, newest, .. } = &self.operators.calls[index];
+        let all = self.decided_configurations();
+        let has_it = |(number, members): &(u32, &MemberSet)| {
+            holds(members.wish(*number).as_ref().unwrap_or(members), edit)
+        };
+        let is_cancelled = |(number, members): &(u32, &MemberSet)| {
+            let Some(before) = members.before_wish(*number) else { return false };
+            let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
+            (*edit == Edit::Cancel || holds(&voters, edit))
+                && all.iter().any(|next| next.0 == number + 1 && has_list(*next, &before))
+        };
+        let last = all.iter().filter(|own| has_it(own) || is_cancelled(own)).map(|(number, _)| *number).max();
+        let text = format!("no configuration since {newest} has wish {index}: {edit:?}");
+        let violation = Violation::new("false success", text);
+        match last {
+            Some(number) if number >= *newest => Ok(()),
+            Some(_) => self.judge_outdated_answer(at.node, violation),
+            None => Err(violation),
+        }
+    }
+
+    /// Checks a vote that a primary has made, if it is the first proposal of a step of a wish.
+    pub(crate) fn check_step(&mut self, primary: usize, vote: &Vote) -> Check {
+        let (Some(next), Some(process)) = (vote.reconfiguration(), &self.nodes[primary].process) else {
+            return Ok(());
+        };
+        let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
+        let is_direct = self.changes.iter().any(|change| change.proposal.members == **next);
+        if !self.operators.proposed.insert((number, vote.decree())) || is_direct {
+            return Ok(());
+        }
+        if present.wish(number).is_some() {
+            self.check_promotions(&present, next)?;
+        }
+        let broken = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
+        let keeps_vote = next.get(vote.ballot().member).is_some_and(Node::is_voting);
+        // A legacy member cannot be handed the leadership.
+        if !keeps_vote && !self.plan.models.contains(&true) {
+            return broken("left without a handover");
+        }
+        if next
+            .before_wish(number + 1)
+            .is_some_and(|before| next.voters().count() > before.voters().count() + 1)
+        {
+            return broken("two early votes");
+        }
+        Ok(())
+    }
+
+    /// Kills the primary, perhaps between two steps of a wish.
+    pub(crate) fn interrupt_wish(&mut self) {
+        if let Some(primary) = self.open().last().filter(|_| !self.is_healed()) {
+            let pause = self.rng.any_scale(Duration::from_secs(3));
+            self.crash(primary.node, Crash::Kill, pause);
+        }
+    }
+
+    /// Whether a wish is still open although all its members could work.
+    pub(crate) fn owes_wish(&self, primary: usize) -> bool {
+        let Some(process) = &self.nodes[primary].process else { return false };
+        let can_work = |node: &Node| {
+            node_of(node.id).is_some_and(|node| !self.nodes[node].is_stranded && Some(node) != self.plan.liar)
+        };
+        let state = process.node.wanted(process.clock.shows(self.now));
+        let all_work = state.wanted.iter().chain([&state.members]).flat_map(|list| &list.nodes).all(can_work);
+        all_work && (state.wanted.is_some() || self.has_waiting_caller())
+    }
+
+    /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may never learn of their removal.
+    fn has_waiting_caller(&self) -> bool {
+        let members = self.checker.history.members();
+        let waits = |(place, node): (usize, &super::Node)| {
+            members.contains(&member(place))
+                && node.process.as_ref().is_some_and(|process| process.node.has_open_wishes())
+        };
+        self.nodes.iter().enumerate().any(waits)
+    }
+}
+
+/// Whether a configuration has these members, or is on its way to them.
+fn has_list((number, members): (u32, &MemberSet), list: &MemberSet) -> bool {
+    holds(members.wish(number).as_ref().unwrap_or(members), &Edit::Set(list.nodes.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{Plan, Profile};
+    use crate::trace::Trace;
+    use crate::world::Phase;
+
+    /// Runs until the set has committed other members after a slip, and lets a call claim them, and then a
+    /// member that the set has never had [V7-56].
+    #[test]
+    fn a_false_success_is_found_after_a_slip() {
+        for seed in 0..100 {
+            let plan = Plan::new(seed, Profile::Belonging);
+            let mut world = World::new(&plan, Trace::new(None));
+            while world.phase != Phase::Done && world.step().is_ok() {
+                let before_slip = world.checker.history.configurations().count();
+                let (number, members) = *world.decided_configurations().last().unwrap();
+                if number as usize <= before_slip || world.operators.calls.is_empty() {
+                    continue;
+                }
+                let wanted = members.wish(number).unwrap_or_else(|| members.clone());
+                world.operators.calls[0].edit = Edit::Set(wanted.nodes);
+                assert_eq!(world.check_success(0), Ok(()));
+                world.operators.calls[0].edit = Edit::Promote(member(40));
+                assert_eq!(world.check_success(0).unwrap_err().rule, "false success");
+                return;
+            }
+        }
+        panic!("no run changes its members after a slip");
+    }
+}

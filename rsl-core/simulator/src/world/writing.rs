@@ -1,0 +1,155 @@
+//! The log writes of a process. Each write takes all waiting batches, and lasts some simulated time.
+
+use std::time::Duration;
+
+use super::disk::Crash;
+use super::network::End;
+use super::{Check, Event, World};
+use crate::checks::checker::Violation;
+use crate::checks::written::Written as Account;
+use rsl_core_node::{Appended, Batch, NodeEvent, Written};
+use rsl_core_protocol::format::Progress;
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_storage::LogWriteError;
+
+/// The longest time that a write blocks the loop. After that, another thread takes over the turns.
+const MAX_LOOP_STALL: Duration = Duration::from_millis(20);
+
+/// A write under way.
+pub(crate) struct Write {
+    batches: Appended,
+    begun: Instant,
+    /// What the engine wants in `progress.dat` after the write, and the simulator's own record of the last turn in the write.
+    progress: Option<Progress>,
+    turn: Option<(Instant, Decree)>,
+}
+
+impl World<'_> {
+    /// Takes the batch of a turn. The loop may wait for the disk.
+    pub(crate) fn write(&mut self, end: End, batch: Batch, is_urgent: bool) -> Check {
+        let (now, is_aside) = (self.now, self.plan.writes_aside || is_urgent);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        if batch.through.is_some() {
+            process.last_turn = process.chosen_as_voter().map(|chosen| (now, chosen));
+        }
+        process.batches.push(batch);
+        if let Some(takes) = self.begin_write(end)?.filter(|_| !is_aside)
+            && let Some(process) = self.process(end)
+        {
+            // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
+            process.blocked_until =
+                now + if process.node.is_legacy() { takes } else { takes.min(MAX_LOOP_STALL) };
+            if let Some(planned) = process.wake_at.take() {
+                self.wake(end, planned);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins to write the waiting batches, unless a write is under way. Returns how long it will take.
+    pub(crate) fn begin_write(&mut self, end: End) -> Result<Option<Duration>, Violation> {
+        let (node, now) = (end.node, self.now);
+        let slow_for = self.nodes[node].conditions.slow_disk.since(now);
+        let Some(process) =
+            self.process(end).filter(|process| process.write.is_none() && !process.batches.is_empty())
+        else {
+            return Ok(None);
+        };
+        let (mut batches, mut logs, mut newest) = (std::mem::take(&mut process.batches), 0, None);
+        for (_, new_log) in
+            batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
+        {
+            // The legacy library begins the same empty log file again when a checkpoint is due by time [HARD-373].
+            let before = std::mem::replace(&mut newest, *new_log)
+                .or_else(|| Some(process.files.index().files().pop()?.name));
+            new_log.take_if(|name| process.node.is_legacy() && Some(*name) == before);
+            logs += u64::from(new_log.is_some());
+        }
+        let bytes = batches.iter().map(Batch::bytes).sum();
+        let lack = process.space.before_append(&process.files, process.clock.shows(now), bytes);
+        let progress = batches.iter().rev().find_map(|batch| batch.progress);
+        let has_metadata = batches.iter().any(|batch| !batch.metadata_writes.is_empty());
+        let batches = match Appended::new(&process.files, process.log.writer(), batches) {
+            Ok(batches) => batches,
+            Err(error) if has_metadata => return self.die_of_disk(end, &error).map(|()| None),
+            Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
+        };
+        process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });
+        lack.into_iter().for_each(|event| self.give(end, event));
+        self.counts.logs += logs;
+        let takes = if slow_for.is_zero() {
+            let usual = self.plan.sync_of(node);
+            self.rng.between(usual / 2, usual * 2) + Duration::from_micros(10)
+        } else if self.rng.chance(200) {
+            // The disk hangs.
+            slow_for
+        } else {
+            self.rng.millis(50, 1_500)
+        };
+        self.after(takes, Event::Flushed(end));
+        Ok(Some(takes))
+    }
+
+    /// The write reaches the disk, and the node is told.
+    pub(crate) fn flushed(&mut self, end: End) -> Check {
+        if self.dies(end) {
+            return Ok(());
+        }
+        if let Some(result) = self.end_write(end)? {
+            self.handle(end, NodeEvent::Written(result))?;
+            self.begin_write(end)?;
+            self.rest(end);
+        }
+        Ok(())
+    }
+
+    /// Makes the write under way durable, if there is one.
+    pub(crate) fn end_write(
+        &mut self,
+        end: End,
+    ) -> Result<Option<Result<Written, LogWriteError>>, Violation> {
+        let is_faulty = self.disk_is_faulty(end.node);
+        let known = &mut self.nodes[end.node];
+        known.disk.set_now(self.now.since(Instant(0)));
+        let Some(process) = &mut known.process else { return Ok(None) };
+        let Some(Write { batches, begun, progress, turn }) = process.write.take() else { return Ok(None) };
+        let through = batches.through();
+        if let Some(Err(error)) = through.map(|_| process.log.flush()) {
+            process.batches.clear();
+            return Ok(Some(Err(error)));
+        }
+        let written = batches.finish(&process.files, self.now.since(begun));
+        known.durable_log = process.files.index().files().last().map(|log| log.name);
+        match turn {
+            // A faulty disk has kept `progress.dat` from being written, so the file need not show anything until a later write succeeds.
+            _ if is_faulty && progress.is_some() && process.files.directory().progress().ok() != progress => {
+                known.written = Account::default();
+            }
+            Some(turn) if progress.is_some() || known.written.shows_log() => known.written.push(turn),
+            Some(_) | None => {}
+        }
+        through.map_or(Ok(()), |through| self.checker.flushed(end.node, through))?;
+        Ok(Some(Ok(written)))
+    }
+
+    /// Ends the process at once, because its disk has failed.
+    pub(crate) fn die_of_disk(&mut self, end: End, why: &dyn std::fmt::Debug) -> Check {
+        let down = self.expect_disk_failure(end.node, why)?;
+        self.crash(end.node, Crash::Kill, down);
+        Ok(())
+    }
+
+    /// Checks that an injected fault explains a disk failure. Returns how long the replica stays down.
+    pub(crate) fn expect_disk_failure(
+        &mut self,
+        node: usize,
+        why: &dyn std::fmt::Debug,
+    ) -> Result<Duration, Violation> {
+        let known = &self.nodes[node];
+        if !self.disk_is_faulty(node) && !known.disk.has_damaged_file() && !known.slips.has_deleted_files() {
+            return Err(Violation::new("STOR-19", format!("node {node} cannot use its log: {why:?}")));
+        }
+        // The data of the failed sync stays in the page cache, where the next process finds it until the power fails.
+        Ok(self.nodes[node].conditions.broken.unwrap_or_else(|| self.rng.millis(100, 3_000)))
+    }
+}
