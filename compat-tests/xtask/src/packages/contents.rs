@@ -138,6 +138,7 @@ pub(crate) fn windows_entries(built: &Path, has_static: bool) -> Result<Vec<Entr
 /// What every package has: headers, samples, the source of the C++ host, documents.
 fn common() -> Result<Vec<Entry>> {
     let mut entries = directory("include", "include", &["h"])?;
+    entries.extend(directory("include/rsl_replicated", "include/rsl_replicated", &["h"])?);
     entries.extend(directory("share/rsl/samples", "compat-tests/c/samples", &["c"])?);
     entries.extend(directory("share/rsl/samples", "compat-tests/cpp/samples", &["cc"])?);
     entries.extend(directory(

@@ -29,6 +29,7 @@ const ENTRIES: &[&str] = &[
     "build/native/ManagedRSLib.targets",
     "build/native/include/rsl.h",
     "build/native/include/rslutil.h",
+    "build/native/include/rsl_replicated/replica.h",
     "README.md",
     "LICENSE",
 ];

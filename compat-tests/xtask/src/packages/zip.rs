@@ -76,6 +76,7 @@ mod tests {
             "bin/rsl.dll",
             "include/rsl.h",
             "include/rsl_c.h",
+            "include/rsl_replicated/replica.h",
             "lib/cmake/rsl/rslConfig.cmake",
             "lib/librsl.dll.a",
             "lib/rsl.lib",
