@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use byteorder::{LE, ReadBytesExt as _};
 use serde::de::DeserializeOwned;
@@ -10,7 +9,7 @@ use serde::{Deserializer, Serialize};
 
 use super::names::Names;
 use super::watched::watched;
-use super::{JSON_DEPTH, Json, MAGIC, MAX_DEPTH, read, survey, with_stack, write};
+use super::{JSON_DEPTH, Json, MAGIC, MAX_DEPTH, read, survey, with_stack};
 use crate::node::replicated::note_unknown_value;
 
 /// One load into a state.
@@ -23,7 +22,11 @@ pub struct Loader<'a, T> {
     names: Names,
 }
 
-impl<T: Serialize + DeserializeOwned + Send> Loader<'_, T> {
+impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
+    pub(super) fn in_place(state: &'a mut T) -> Self {
+        Loader { state, is_in_place: true, replaced: None, names: Names::new() }
+    }
+
     /// Reads the state.
     ///
     /// # Errors
@@ -38,7 +41,7 @@ impl<T: Serialize + DeserializeOwned + Send> Loader<'_, T> {
     }
 
     /// Loads the state. Returns the saved values that have no field, and tells the member about them.
-    fn load(
+    pub(super) fn load(
         &mut self,
         from: &mut dyn Read,
         json: &Json<T>,
@@ -120,25 +123,6 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
         )));
     }
     Ok(())
-}
-
-/// The `load` of `json_state!`, which programs of release 1.2.0 rely on.
-///
-/// # Errors
-/// When the bytes are not a saved state of this type.
-pub fn load<T: Serialize + DeserializeOwned + Send>(
-    state: &mut T,
-    from: &mut dyn Read,
-    json: &Json<T>,
-) -> io::Result<()> {
-    // `serde` would overwrite the items of the factory's lists in place, and their skipped fields would keep
-    // stale values. A failure only leaves some lists as they are.
-    let _ = catch_unwind(AssertUnwindSafe(|| {
-        let mut own = Vec::new();
-        write::write(state, &mut own)?;
-        read::empty_lists(&own, JSON_DEPTH, state)
-    }));
-    Loader { state, is_in_place: true, replaced: None, names: Names::new() }.load(from, json, &[]).map(drop)
 }
 
 /// Reads a value again after `error`, and adds the field at which it fails.

@@ -4,6 +4,7 @@
 //! macro passes in the `serde_json` functions; the module [`json`](super::json) explains why.
 
 mod digest;
+mod frozen;
 mod load;
 mod macros;
 mod names;
@@ -21,7 +22,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::digest::{Form, Survey};
-pub use self::load::{Kept, Loader, load, locate, replace};
+pub use self::frozen::load;
+pub use self::load::{Kept, Loader, locate, replace};
 use super::StoreResult;
 
 /// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 used version 0.

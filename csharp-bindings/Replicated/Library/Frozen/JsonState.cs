@@ -1,4 +1,7 @@
 // A state that gets Save, Load and a digest from the fields of its data [V7-60].
+//
+// This folder is frozen: released programs and their checkpoints rely on what it does, so it gets no new
+// features. RecordState shares its shapes and its digest, and uses its loader for earlier checkpoints.
 
 using Rsl.Records;
 using Rsl.Saving;
