@@ -51,8 +51,8 @@ impl<T> Default for Calls<T> {
 }
 
 impl<T: Send + 'static> Calls<T> {
-    /// Like [`begin`](Self::begin), with a deadline for [`Answer::in_time`].
-    pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> Answer<'_, T> {
+    /// Like [`begin`](Self::begin), with a deadline for [`AnswerFuture::in_time`].
+    pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> AnswerFuture<'_, T> {
         let mut table = self.0.lock();
         if table.timer.as_ref().is_none_or(|timer| until < timer.at()) {
             table.timer = Some(self.sweep_at(until));
@@ -60,7 +60,7 @@ impl<T: Send + 'static> Calls<T> {
         let number = table.calls.insert(Call::Waiting(None, Limit::Until(until)));
         let is_alone = table.calls.len() == 1 && !table.has_had_company;
         table.has_had_company = table.calls.len() > 1;
-        Answer { number, calls: self, is_alone, has_ended: false }
+        AnswerFuture { number, calls: self, is_alone, has_ended: false }
     }
 
     fn sweep_at(self: &Arc<Self>, at: Instant) -> Timer {
@@ -91,14 +91,14 @@ impl<T: Send + 'static> Calls<T> {
 
 impl<T> Calls<T> {
     /// Begins a call. The caller attaches the number of the call to its request.
-    pub(super) fn begin(&self) -> Answer<'_, T> {
+    pub(super) fn begin(&self) -> AnswerFuture<'_, T> {
         let number = self.0.lock().calls.insert(Call::Waiting(None, Limit::None));
-        Answer { number, calls: self, is_alone: false, has_ended: false }
+        AnswerFuture { number, calls: self, is_alone: false, has_ended: false }
     }
 
-    pub(super) fn begin_many(&self, count: usize) -> Vec<Answer<'_, T>> {
+    pub(super) fn begin_many(&self, count: usize) -> Vec<AnswerFuture<'_, T>> {
         let calls = &mut self.0.lock().calls;
-        let begin = |_| Answer {
+        let begin = |_| AnswerFuture {
             number: calls.insert(Call::Waiting(None, Limit::None)),
             calls: self,
             is_alone: false,
@@ -147,14 +147,14 @@ impl<T> Calls<T> {
 
 /// A future that resolves to the answer of a call.
 #[derive(Debug)]
-pub(super) struct Answer<'a, T> {
+pub(super) struct AnswerFuture<'a, T> {
     calls: &'a Calls<T>,
     number: usize,
     is_alone: bool,
     has_ended: bool,
 }
 
-impl<T> Answer<'_, T> {
+impl<T> AnswerFuture<'_, T> {
     pub(super) const fn number(&self) -> usize {
         self.number
     }
@@ -192,7 +192,7 @@ impl<T> Answer<'_, T> {
     }
 }
 
-impl<T> Future for Answer<'_, T> {
+impl<T> Future for AnswerFuture<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
@@ -211,7 +211,7 @@ pub(super) async fn before<T>(until: Instant, future: impl Future<Output = T>) -
     std::future::poll_fn(either).await
 }
 
-impl<T> Drop for Answer<'_, T> {
+impl<T> Drop for AnswerFuture<'_, T> {
     fn drop(&mut self) {
         if self.has_ended {
             return;

@@ -12,7 +12,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::alarm::AlarmTimer;
 use super::budget::Budget;
-use super::calls::{Answer, before};
+use super::calls::{AnswerFuture, before};
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
 use super::request::too_large;
@@ -293,7 +293,7 @@ impl<A: Replicable> Replicated<A> {
         &self,
         request: Bytes,
         cookie: fn(usize) -> Cookie,
-    ) -> Result<Answer<'_, Outcome<A::Answer>>, WriteError> {
+    ) -> Result<AnswerFuture<'_, Outcome<A::Answer>>, WriteError> {
         let call = self.0.machine.calls.begin();
         let replicate = |()| self.0.replica.replicate(request, cookie(call.number()), Grouping::Batched);
         let Err(refused) = self.0.machine.check_open().and_then(replicate) else { return Ok(call) };

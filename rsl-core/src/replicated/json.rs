@@ -11,7 +11,7 @@ use std::mem::discriminant;
 use serde::Serialize;
 
 use super::Codec;
-use super::print::{Printer, key};
+use super::command_hash::{CommandHasher, key};
 
 /// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as white space.
 const SEAL: &[u8] = b" ";
@@ -27,17 +27,17 @@ pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 /// When the bytes do not decode to the same value.
 pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
     let copy = C::decode(bytes)?;
-    let print = |value: &C, printer: Printer<'_>| value.serialize(printer).map_err(io::Error::other);
-    let written = print(command, Printer::Whole)?;
+    let print = |value: &C, printer: CommandHasher<'_>| value.serialize(printer).map_err(io::Error::other);
+    let written = print(command, CommandHasher::Whole)?;
     if discriminant(command) == discriminant(&copy) {
-        if written.hash == print(&copy, Printer::Whole)?.hash {
+        if written.hash == print(&copy, CommandHasher::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
         // Compare again without the fields that were decoded as defaults, because the type may skip them on purpose. Do not append the
         // `SEAL` suffix to such a command, because that suffix makes decoding fail if any field is dropped.
         let blanks = RefCell::default();
-        print(&copy, Printer::NotingBlanks(&blanks))?;
-        let without = Printer::Without(&blanks.borrow());
+        print(&copy, CommandHasher::NotingBlanks(&blanks))?;
+        let without = CommandHasher::Without(&blanks.borrow());
         if !written.is_lost && print(command, without)?.hash == print(&copy, without)?.hash {
             return Ok(b"");
         }
@@ -67,7 +67,7 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     }
     let scalars = |bytes| {
         let all = RefCell::default();
-        parse(bytes)?.serialize(Printer::Scalars(&all, 0)).ok().map(|_| all.into_inner())
+        parse(bytes)?.serialize(CommandHasher::Scalars(&all, 0)).ok().map(|_| all.into_inner())
     };
     let Some((written, kept)) = scalars(bytes).zip(scalars(&again)) else { return Ok(()) };
     let lost = lost_keys(&written, &kept);

@@ -1,6 +1,6 @@
 //! Many writes in one call.
 
-use super::calls::Answer;
+use super::calls::AnswerFuture;
 use super::handle::answer_of;
 use super::machine::cookie_of;
 use super::{Replicable, Replicated, WriteError};
@@ -27,7 +27,7 @@ impl<A: Replicable> Replicated<A> {
         if let Err(refused) =
             self.0.machine.check_open().and_then(|()| self.0.replica.replicate_all(requests))
         {
-            calls.into_iter().for_each(Answer::withdraw);
+            calls.into_iter().for_each(AnswerFuture::withdraw);
             return Err(self.refusal(refused));
         }
         // Await the last call first, so that the caller is woken only once.

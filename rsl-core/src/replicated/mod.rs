@@ -79,6 +79,7 @@ mod budget;
 mod calls;
 mod changes;
 mod codec;
+mod command_hash;
 mod control;
 mod error;
 mod freshness;
@@ -91,7 +92,6 @@ mod many;
 mod named;
 mod on_disk;
 mod positions;
-mod print;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;
 mod reads;

@@ -31,12 +31,12 @@ async fn give_way() {
 }
 
 /// The replica's answer to a shared query. `None` means that no query was made, so the read must send its own.
-type Answer = Option<Result<(), Refused>>;
+type QueryOutcome = Option<Result<(), Refused>>;
 
 pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
-    calls: Arc<Calls<Answer>>,
+    calls: Arc<Calls<QueryOutcome>>,
     /// The channel to the helper task that batches reads. For each new read, it carries the number that identifies the read in `calls`. It
     /// is `None` if no suitable tokio runtime is available.
     begun: Option<mpsc::UnboundedSender<usize>>,
@@ -79,7 +79,7 @@ impl Reads {
 
 /// Reads that share one query to the replica. Each read gets an answer, even if the group is dropped.
 struct Group {
-    calls: Arc<Calls<Answer>>,
+    calls: Arc<Calls<QueryOutcome>>,
     numbers: Vec<usize>,
 }
 
@@ -108,7 +108,7 @@ impl Drop for Group {
 /// A `Group` completes its own reads. Completing one of those twice could answer a later read that reuses the same number in `calls`.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
-    calls: Arc<Calls<Answer>>,
+    calls: Arc<Calls<QueryOutcome>>,
 }
 
 impl Drop for Begun {

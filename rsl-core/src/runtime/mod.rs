@@ -46,9 +46,9 @@ pub enum Sharing {
 /// Owns everything that replicas share. Two runtimes share nothing but the limits of the process. Clones are cheap and refer to
 /// the same runtime. Its threads start when they are needed, and end when the last clone and the last replica are dropped.
 #[derive(Clone)]
-pub struct Runtime(pub(crate) Arc<Parts>);
+pub struct Runtime(pub(crate) Arc<SharedResources>);
 
-pub(crate) struct Parts {
+pub(crate) struct SharedResources {
     sharing: Sharing,
     with_own_threads: AtomicUsize,
     /// The number of replicas that are starting, not counting restarts in place.
@@ -83,7 +83,7 @@ impl Runtime {
     #[must_use]
     pub fn new(sharing: Sharing) -> Runtime {
         let threads = Arc::default();
-        Runtime(Arc::new(Parts {
+        Runtime(Arc::new(SharedResources {
             sharing,
             with_own_threads: AtomicUsize::new(0),
             starting: AtomicUsize::new(0),
@@ -168,7 +168,7 @@ impl Runtime {
     }
 }
 
-impl Parts {
+impl SharedResources {
     /// Ends the threads that have nothing to do. New work starts them again.
     fn dismiss(&self) {
         for workers in [&self.callbacks, &self.logs, &self.transfers, &self.answers, &self.endings] {
@@ -186,18 +186,18 @@ impl Parts {
     }
 }
 
-impl Drop for Parts {
+impl Drop for SharedResources {
     fn drop(&mut self) {
         self.release();
     }
 }
 
 /// A guard that adds one to a counter of the runtime until the guard is dropped.
-pub(crate) struct Counted(Runtime, fn(&Parts) -> &AtomicUsize);
+pub(crate) struct Counted(Runtime, fn(&SharedResources) -> &AtomicUsize);
 
 impl Counted {
     /// Increments the counter. Returns the guard and the previous count.
-    fn new(runtime: &Runtime, number: fn(&Parts) -> &AtomicUsize) -> (Counted, usize) {
+    fn new(runtime: &Runtime, number: fn(&SharedResources) -> &AtomicUsize) -> (Counted, usize) {
         (Counted(runtime.clone(), number), number(&runtime.0).fetch_add(1, Ordering::SeqCst))
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::journal::{Journal, JournaledLog};
 use super::log_index::{IndexedLog, LogIndex};
-use super::parts::{Parts, UNCACHED, pieces};
 use super::preallocation::Preallocation;
 use crate::format::{FileName, JournalKey, PAGE, Record};
+use crate::record_buffers::{RecordBuffers, UNCACHED, pieces};
 use crate::types::Decree;
 
 /// Writing the log failed. The replica must stop [STOR-21] [PROTO-30].
@@ -107,7 +107,7 @@ pub struct LogWriter {
     /// followed by that write's end offset.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
-    spare: (Parts, Vec<(Decree, u64)>),
+    spare: (RecordBuffers, Vec<(Decree, u64)>),
     failed: Option<LogWriteError>,
 }
 
@@ -131,7 +131,7 @@ const KEPT_BUFFER: usize = 1024 * 1024;
 struct Batch {
     /// The name of the log file to create for these records.
     new_log: Option<Decree>,
-    bytes: Parts,
+    bytes: RecordBuffers,
     /// The votes among the records, with their offsets from the start of the batch.
     votes: Vec<(Decree, u64)>,
 }

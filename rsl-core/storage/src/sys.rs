@@ -70,7 +70,7 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
     let written = BUFFER.with_borrow_mut(|buffer| {
         let Some(buffer) = buffer else { return Ok(false) };
         let start = buffer.as_ptr().align_offset(PIECE);
-        for (piece, at) in crate::parts::pieces(parts, PIECE).zip((offset..).step_by(PIECE)) {
+        for (piece, at) in crate::record_buffers::pieces(parts, PIECE).zip((offset..).step_by(PIECE)) {
             let mut end = start;
             for part in piece {
                 buffer[end..end + part.len()].copy_from_slice(part);

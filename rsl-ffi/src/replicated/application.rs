@@ -191,15 +191,15 @@ impl Codec for Command {
 
 /// The answer to a command. Short answers are stored inline, which avoids allocating on one thread and freeing on another.
 #[derive(Default)]
-pub(super) struct Answer(pub(super) SmallVec<[u8; 32]>);
+pub(super) struct AnswerBytes(pub(super) SmallVec<[u8; 32]>);
 
-impl Codec for Answer {
+impl Codec for AnswerBytes {
     fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
         into.write_all(&self.0)
     }
 
-    fn decode(bytes: &[u8]) -> io::Result<Answer> {
-        Ok(Answer(SmallVec::from_slice(bytes)))
+    fn decode(bytes: &[u8]) -> io::Result<AnswerBytes> {
+        Ok(AnswerBytes(SmallVec::from_slice(bytes)))
     }
 }
 
@@ -242,7 +242,7 @@ fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
 
 impl Replicable for Foreign {
     type Command = Command;
-    type Answer = Answer;
+    type Answer = AnswerBytes;
 
     fn keeps_time(&mut self) -> bool {
         self.table.is_on_disk() || self.table.application.advance.is_some()
@@ -270,7 +270,7 @@ impl Replicable for Foreign {
         self.table.application.digest.map(|_| self as _)
     }
 
-    fn run_batch(&mut self, batch: Batch<'_, Command, Answer>) -> io::Result<()> {
+    fn run_batch(&mut self, batch: Batch<'_, Command, AnswerBytes>) -> io::Result<()> {
         let state = self.state()?;
         let version = batch.version();
         let time_us = microseconds(batch.time());
@@ -283,7 +283,7 @@ impl Replicable for Foreign {
         let notes = bindings::run(batch, |bytes, position| {
             let command =
                 rsl_command { bytes: bytes.as_ptr(), len: bytes.len(), position: position.into(), time_us };
-            let mut answer = Answer::default();
+            let mut answer = AnswerBytes::default();
             // SAFETY: this batch has the state to itself, and the pointers live during the call.
             writing("apply", &mut answer.0, |into| unsafe { apply(state, &raw const command, into) })
                 .map(|()| answer)

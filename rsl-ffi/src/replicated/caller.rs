@@ -13,7 +13,7 @@ use rsl_core::replicated::{Applied, ChangeError, Leader, Position, ReadError, St
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot};
 
-use super::application::{Answer, Command, Table, microseconds};
+use super::application::{AnswerBytes, Command, Table, microseconds};
 use super::callback::{Inside, Opaque};
 use super::types::*;
 use super::waits::LAST_WAIT;
@@ -58,7 +58,7 @@ impl Done {
             time_us: microseconds(applied.time),
         };
         let commands: Vec<_> = outcome.commands.iter().map(lend).collect();
-        let lend = |answer: &Option<Answer>| rsl_slice {
+        let lend = |answer: &Option<AnswerBytes>| rsl_slice {
             bytes: answer.as_ref().map_or(std::ptr::null(), |answer| answer.0.as_ptr()),
             len: answer.as_ref().map_or(0, |answer| answer.0.len()),
         };
@@ -202,9 +202,9 @@ pub(super) struct Outcome {
     pub(super) code: i32,
     pub(super) is_not_executed: bool,
     pub(super) text: String,
-    pub(super) answer: Answer,
+    pub(super) answer: AnswerBytes,
     pub(super) commands: Vec<Applied<Command>>,
-    pub(super) answers: Vec<Option<Answer>>,
+    pub(super) answers: Vec<Option<AnswerBytes>>,
     pub(super) next_positions: Box<[rsl_position]>,
     pub(super) progress: Option<Box<rsl_replica_progress>>,
     pub(super) position: rsl_position,
@@ -224,14 +224,14 @@ impl From<()> for Outcome {
     }
 }
 
-impl From<Answer> for Outcome {
-    fn from(answer: Answer) -> Outcome {
+impl From<AnswerBytes> for Outcome {
+    fn from(answer: AnswerBytes) -> Outcome {
         Outcome { answer, ..Outcome::default() }
     }
 }
 
-impl From<Vec<Answer>> for Outcome {
-    fn from(answers: Vec<Answer>) -> Outcome {
+impl From<Vec<AnswerBytes>> for Outcome {
+    fn from(answers: Vec<AnswerBytes>) -> Outcome {
         Outcome { answers: answers.into_iter().map(Some).collect(), ..Outcome::default() }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rsl_core::replicated::{Position, Progress, Replicated, Stream, StreamError, bindings};
 
-use super::application::{Answer, Foreign};
+use super::application::{AnswerBytes, Foreign};
 use super::callback::Opaque;
 use super::caller::Outcome;
 use super::calls::lend;
@@ -35,7 +35,7 @@ async fn portion(
     }
     while let Some((applied, answer)) = found.take() {
         outcome.commands.push(applied);
-        outcome.answers.push(answer.map(|bytes| Answer(bytes.into())));
+        outcome.answers.push(answer.map(|bytes| AnswerBytes(bytes.into())));
         next_positions.push(bindings::named_position(&stream).into());
         // Add further commands that are ready. A stream error is ignored here, because the next call will return the same error.
         if outcome.commands.len() < PORTION

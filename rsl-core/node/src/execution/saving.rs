@@ -13,10 +13,10 @@ use crate::wire::Vote;
 /// The part of a save that runs concurrently with execution.
 pub struct SnapshotSave {
     request: SaveRequest,
-    rest: Rest,
+    stage: SaveStage,
 }
 
-enum Rest {
+enum SaveStage {
     /// The snapshot has yet to be written to the checkpoint file. The `Vote` goes into the file's header.
     Write(Snapshot, Vote, Option<Proof>),
     Prove(Draft, Proof),
@@ -42,21 +42,21 @@ impl Executor<'_> {
             }
             return Performed::Done;
         }
-        let rest = match self
+        let stage = match self
             .next_vote(&request, head, disk)
             .and_then(|next_vote| Ok((next_vote, self.snapshot()?)))
         {
-            Ok((next_vote, Some(snapshot))) => Some(Rest::Write(snapshot, next_vote, self.proof())),
+            Ok((next_vote, Some(snapshot))) => Some(SaveStage::Write(snapshot, next_vote, self.proof())),
             Ok((next_vote, None)) => self.save_here(&request, &next_vote, disk),
             Err(error) => {
                 self.give_up_save(&error);
                 None
             }
         };
-        let Some(rest) = rest else { return Performed::Done };
+        let Some(stage) = stage else { return Performed::Done };
         self.state.order.lock().set_saving_snapshot(true);
         self.driver.post(Event::SavesAside, true);
-        Performed::Snapshot(Box::new(SnapshotSave { request, rest }))
+        Performed::Snapshot(Box::new(SnapshotSave { request, stage }))
     }
 
     /// Ends a save that cannot begin.
@@ -69,11 +69,11 @@ impl Executor<'_> {
     /// afterwards. Returns the save if it is still waiting for an agreed digest. The driver then calls this method again after a short
     /// pause.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
-        let SnapshotSave { request, rest } = save;
-        let draft = match rest {
-            Rest::Publish(draft) => Ok(draft),
-            Rest::Prove(draft, proof) => self.prove(draft, Some(proof), disk),
-            Rest::Write(snapshot, next_vote, proof) => {
+        let SnapshotSave { request, stage } = save;
+        let draft = match stage {
+            SaveStage::Publish(draft) => Ok(draft),
+            SaveStage::Prove(draft, proof) => self.prove(draft, Some(proof), disk),
+            SaveStage::Write(snapshot, next_vote, proof) => {
                 let mut snapshot = Some(snapshot);
                 let write = &mut |into: &mut dyn Write| {
                     let into = Yielding(WhileRunning(into, self.state), disk.files().map(Files::pacer));
@@ -91,7 +91,7 @@ impl Executor<'_> {
             }
         };
         let saved = match draft.and_then(|draft| self.hold_or_publish(&request, draft, disk)) {
-            Ok(draft) => return Some(Box::new(SnapshotSave { request, rest: Rest::Publish(draft) })),
+            Ok(draft) => return Some(Box::new(SnapshotSave { request, stage: SaveStage::Publish(draft) })),
             Err(saved) => saved,
         };
         let _lock = self.state.callbacks.shared();
@@ -202,23 +202,28 @@ impl Executor<'_> {
     }
 
     /// Writes the state while execution is paused. Returns the remaining steps of the save, if they can run concurrently with execution.
-    fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
+    fn save_here(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        disk: &dyn ExecutionDisk,
+    ) -> Option<SaveStage> {
         self.state.progress.set_saving(true);
         self.driver.wake_readers();
         let mut proof = self.proof();
         let (lock, write) =
             (self.state.callbacks.shared(), &mut |into: &mut dyn Write| self.write_state(into));
-        let rest = draft(request, next_vote, write, disk).and_then(|draft| {
+        let stage = draft(request, next_vote, write, disk).and_then(|draft| {
             if let Some(proof) = proof.take_if(|proof| proof.needs_no_pause) {
-                return Ok(Rest::Prove(draft, proof));
+                return Ok(SaveStage::Prove(draft, proof));
             }
-            self.hold_or_publish(request, self.prove(draft, proof, disk)?, disk).map(Rest::Publish)
+            self.hold_or_publish(request, self.prove(draft, proof, disk)?, disk).map(SaveStage::Publish)
         });
-        let rest = rest.map_err(|saved| self.report(request, &saved));
+        let stage = stage.map_err(|saved| self.report(request, &saved));
         drop(lock);
         self.state.progress.set_saving(false);
         self.driver.wake_readers();
-        rest.map_err(|outcome| self.end_save(outcome)).ok()
+        stage.map_err(|outcome| self.end_save(outcome)).ok()
     }
 
     /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on disk.

@@ -18,7 +18,7 @@ use crate::types::{Decree, Instant, MemberId};
 
 /// The work that an iteration of the event loop defers until its messages have been sent.
 #[derive(Default)]
-pub(super) struct Rest {
+pub(super) struct DeferredEffects {
     applies: Vec<Apply>,
     /// The `Resolve` and `CanBecomePrimary` actions. They are deferred, because the application must first be notified of a bootstrap or a
     /// demotion.
@@ -31,40 +31,40 @@ pub(super) struct Rest {
 }
 
 impl Dispatcher {
-    /// Appends the actions that were deferred in `rest`. The node calls this after it has flushed its outgoing messages.
+    /// Appends the actions that were deferred. The node calls this after it has flushed its outgoing messages.
     pub(super) fn order_rest(
         &mut self,
         now: Instant,
-        mut rest: Rest,
+        mut deferred: DeferredEffects,
         metadata: &mut DirectoryMetadata,
         actions: &mut Vec<Action>,
     ) {
-        rest.batch.metadata_writes = metadata.take_due();
-        if let Some(through) = rest.batch.through {
-            self.appends.submitted(through, rest.first_vote, &self.state.progress);
+        deferred.batch.metadata_writes = metadata.take_due();
+        if let Some(through) = deferred.batch.through {
+            self.appends.submitted(through, deferred.first_vote, &self.state.progress);
         }
-        rest.batch.progress = self.appends.progress_for_batch(self.output.progress.take());
+        deferred.batch.progress = self.appends.progress_for_batch(self.output.progress.take());
         if !self.output.returned.is_empty() {
             self.batch_delay.forwards_ended(now, &self.state.request_queue);
         }
-        if !rest.applies.is_empty() {
-            actions.push(Action::Apply(rest.applies));
+        if !deferred.applies.is_empty() {
+            actions.push(Action::Apply(deferred.applies));
         }
         self.give_back(actions);
-        actions.append(&mut rest.later);
-        if rest.clean_up {
+        actions.append(&mut deferred.later);
+        if deferred.clean_up {
             actions.push(Action::CleanUp);
         }
-        if !rest.batch.is_empty() {
-            actions.push(Action::Write { batch: rest.batch, is_urgent: self.batch_delay.overlaps() });
+        if !deferred.batch.is_empty() {
+            actions.push(Action::Write { batch: deferred.batch, is_urgent: self.batch_delay.overlaps() });
         }
-        if let Some(reason) = rest.stop {
+        if let Some(reason) = deferred.stop {
             actions.push(Action::Stop(reason));
         }
         metadata.hold(actions);
     }
 
-    /// Turns an effect into an action, or defers it to `rest`. `role` and `status` describe the consensus core after it
+    /// Turns an effect into an action, or adds it to `deferred`. `role` and `status` describe the consensus core after it
     /// has produced the effect.
     pub(super) fn order_effect(
         &mut self,
@@ -72,7 +72,7 @@ impl Dispatcher {
         effect: Effect,
         role: Role,
         status: impl FnOnce() -> Status,
-        rest: &mut Rest,
+        deferred: &mut DeferredEffects,
         actions: &mut Vec<Action>,
     ) {
         match effect {
@@ -86,7 +86,8 @@ impl Dispatcher {
                     Record::Vote(vote) => {
                         // Track the lowest decree, because in protocol version 7 a vote may replace earlier entries.
                         let (decree, owner) = (vote.decree(), vote.ballot().member);
-                        rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
+                        deferred.first_vote =
+                            Some(deferred.first_vote.map_or(decree, |first| first.min(decree)));
                         // If this replica has just stepped down, do not report it as primary, even if it still logs an entry with its own
                         // ballot.
                         let leads = owner != self.own || role == Role::Primary;
@@ -96,8 +97,8 @@ impl Dispatcher {
                     Record::Decision(_) => self.hint_primary(MemberId::EMPTY, actions),
                     Record::Prepare(_) => {}
                 }
-                rest.batch.through = Some(seq);
-                rest.batch.records.push((record, new_log));
+                deferred.batch.through = Some(seq);
+                deferred.batch.records.push((record, new_log));
             }
             Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
             Effect::Peers(configuration) => {
@@ -105,15 +106,15 @@ impl Dispatcher {
                 // Report the primary again, because the owner of the newest ballot may have joined or left the set [PROTO-126].
                 self.primary = None;
                 self.hint_primary(status().current_primary.unwrap_or(MemberId::EMPTY), actions);
-                rest.later.push(Action::Resolve);
+                deferred.later.push(Action::Resolve);
             }
             Effect::PersistMembers(request) => {
                 self.is_persisting = true;
-                rest.batch.members = Some(Box::new(request));
+                deferred.batch.members = Some(Box::new(request));
             }
             Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
             Effect::Ask { question, ask: ask @ Question::CanBecomePrimary } => {
-                rest.later.push(Action::Ask(question, ask))
+                deferred.later.push(Action::Ask(question, ask))
             }
             Effect::Ask { question, ask } => actions.push(Action::Ask(question, ask)),
             Effect::Apply(apply) => {
@@ -124,7 +125,7 @@ impl Dispatcher {
                     self.state.progress.set_passed(vote.decree());
                     self.state.history.lock().add(vote);
                 }
-                rest.applies.push(apply);
+                deferred.applies.push(apply);
             }
             Effect::Fetch { fetch, from, request, kind } => {
                 actions.push(Action::Fetch(fetch, from, Box::new(request), kind))
@@ -135,17 +136,17 @@ impl Dispatcher {
                 let checkpoint = self.files.current_checkpoint().unwrap_or_default();
                 let first = serve_from.min(checkpoint).min(self.state.progress.finished());
                 self.state.history.lock().trim(first, &self.limits);
-                rest.clean_up = true;
+                deferred.clean_up = true;
             }
             // The write must follow the log write `after`. That order holds without a check, because batches are written in order, and each
             // batch writes its log records before the number of the defunct configuration.
-            Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
+            Effect::PersistDefunct { through, after: _ } => deferred.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
                 self.batch_delay.voted(now, took, &self.state.request_queue);
                 actions.push(Action::Observe(Observation::Voted(took)));
             }
             Effect::Report(report) => actions.push(Action::Observe(Observation::Report(report))),
-            Effect::Stop(reason) => rest.stop = Some(reason),
+            Effect::Stop(reason) => deferred.stop = Some(reason),
         }
     }
 

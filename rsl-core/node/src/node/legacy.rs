@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::dispatcher::{CoreState, Dispatcher, last_events, log_failed, needs_links};
-use super::effects::Rest;
+use super::effects::DeferredEffects;
 use super::membership::Lists;
 use super::membership::review::{Change, ChangeRefused};
 use super::readiness::{self, Absences, Lag};
@@ -223,7 +223,7 @@ impl LegacyNode {
     }
 
     fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let mut rest = Rest::default();
+        let mut deferred = DeferredEffects::default();
         let role = self.core_state.role;
         for effect in mem::take(&mut self.dispatcher.output.effects) {
             match &effect {
@@ -235,10 +235,10 @@ impl LegacyNode {
                 Effect::Report(report) => self.reports.tell(now, report),
                 _ => {}
             }
-            self.dispatcher.order_effect(now, effect, role, || self.core.status(), &mut rest, actions);
+            self.dispatcher.order_effect(now, effect, role, || self.core.status(), &mut deferred, actions);
         }
         actions.push(Action::Flush);
-        self.dispatcher.order_rest(now, rest, &mut self.metadata, actions);
+        self.dispatcher.order_rest(now, deferred, &mut self.metadata, actions);
     }
 
     pub(super) fn is_writing(&self) -> bool {

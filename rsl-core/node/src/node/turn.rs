@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::context::Turn;
 use super::dispatcher::{CoreState, last_events, log_failed, needs_links};
-use super::effects::Rest;
+use super::effects::DeferredEffects;
 use super::{Action, Environment, MetadataWrite, NodeEvent, ReplicaNode, readiness};
 use crate::engine::{Concern, Effect, Event, StopReason};
 use crate::types::Instant;
@@ -212,19 +212,26 @@ impl ReplicaNode {
     }
 
     fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let mut rest = Rest::default();
+        let mut deferred = DeferredEffects::default();
         let mut effects = mem::take(&mut self.dispatcher.output.effects);
         for effect in effects.drain(..) {
             if let Some(effect) = self.member.review(&mut self.cx, now, effect, actions) {
                 let core = &self.cx.core;
-                self.dispatcher.order_effect(now, effect, core.role(), || core.status(), &mut rest, actions);
+                self.dispatcher.order_effect(
+                    now,
+                    effect,
+                    core.role(),
+                    || core.status(),
+                    &mut deferred,
+                    actions,
+                );
             }
         }
         self.dispatcher.output.effects = effects;
         actions.push(Action::Flush);
         self.member.service.hold_execution(&self.cx, actions);
         self.order_identity_write();
-        self.dispatcher.order_rest(now, rest, &mut self.cx.metadata, actions);
+        self.dispatcher.order_rest(now, deferred, &mut self.cx.metadata, actions);
     }
 
     /// Stops the engine. The only actions that this adds to `actions` are aborts of the requests that the engine has accepted [PROTO-168].

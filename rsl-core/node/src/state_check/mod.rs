@@ -38,4 +38,4 @@ pub(crate) use self::command_checksums::{CommandChecksums, SAMPLE_PARTS, Span, s
 pub(crate) use self::differences::{Differences, MAJORITY_TIMEOUT};
 pub(crate) use self::findings::{Decrees, Difference, Finding, cause_to_stop};
 pub(crate) use self::history::History;
-pub(crate) use self::schedule::{AWAITED_PAUSE, ROUTINE_PAUSE, Rest};
+pub(crate) use self::schedule::{AWAITED_PAUSE, DigestSchedule, ROUTINE_PAUSE};

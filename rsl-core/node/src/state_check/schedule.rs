@@ -12,7 +12,7 @@ pub(crate) const ROUTINE_PAUSE: u32 = 100;
 pub(crate) const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 
 #[derive(Debug, Default)]
-pub(crate) struct Rest {
+pub(crate) struct DigestSchedule {
     /// `number` is the sequence number of the last digest, `took` is how long it took to compute, and `since` is when the event loop saw it
     /// finish.
     number: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Rest {
     now: Instant,
 }
 
-impl Rest {
+impl DigestSchedule {
     /// Records how long the last digest took. If its sequence number `number` is new, also records `now` as the time at which it finished.
     pub(crate) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
         if number > self.number {

@@ -29,7 +29,7 @@ const MAX_EMPTY_ANSWERS: u32 = 2;
 
 /// The status answer of a member.
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct MemberStatus {
     member: MemberId,
     /// The address where the member serves its log.
     learn: SocketAddrV4,
@@ -50,7 +50,7 @@ pub(super) struct Source {
     pub(super) log: LogRange,
 }
 
-impl Answer {
+impl MemberStatus {
     const fn source(&self) -> Source {
         Source { member: self.member, learn: self.learn, log: self.log }
     }
@@ -111,7 +111,7 @@ struct Learning {
 #[derive(Debug, Default)]
 pub(super) struct Learner {
     /// The latest reply of each member in the current round of status queries.
-    answers: BTreeMap<MemberId, Answer>,
+    answers: BTreeMap<MemberId, MemberStatus>,
     /// The members that could not supply a usable log in the current round of status queries [HARD-378].
     failed_logs: BTreeSet<MemberId>,
     /// The members whose checkpoint could not be copied in the current round of status queries [HARD-378].
@@ -181,7 +181,7 @@ impl Learner {
     /// Returns the members that have not heard from a primary for at least `time`.
     pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
         let has_lost =
-            move |answer: &&Answer| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
+            move |answer: &&MemberStatus| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
@@ -192,7 +192,7 @@ impl Learner {
         let lacks_it = |theirs: &Newest| {
             theirs.is_behind(&own) || (!own.is_linked && theirs.position.is_lower(&own.position))
         };
-        let has_it = |answer: &&Answer| cx.is_voter(answer.member) && !lacks_it(&answer.newest);
+        let has_it = |answer: &&MemberStatus| cx.is_voter(answer.member) && !lacks_it(&answer.newest);
         cx.accepted.ballot().member == cx.settings.member
             && self.answers.values().filter(has_it).count() < cx.others_needed()
     }
@@ -218,7 +218,13 @@ impl Learner {
         let (member, newest) = (response.header.member, cx.newest_in(&response.header));
         self.answers.insert(
             member,
-            Answer { member, learn, newest, received_ago: response.last_received_ago, log: response.log },
+            MemberStatus {
+                member,
+                learn,
+                newest,
+                received_ago: response.last_received_ago,
+                log: response.log,
+            },
         );
     }
 
@@ -260,16 +266,16 @@ impl Learner {
         claims: &Claims,
         window: &LogWindow,
         cached: Option<Decree>,
-    ) -> Result<RoundOutcome, Vec<Answer>> {
+    ) -> Result<RoundOutcome, Vec<MemberStatus>> {
         let current = cx.accepted.position();
-        let split = |takes_silent: bool| -> (Vec<Answer>, Vec<Answer>) {
+        let split = |takes_silent: bool| -> (Vec<MemberStatus>, Vec<MemberStatus>) {
             self.answers.values().copied().partition(|answer| {
                 !window.is_ahead(cx, &answer.newest)
                     || (claims.may_act_on(cx, answer.member, Subject::Position)
                         && (takes_silent || !self.avoids(cx, answer.member)))
             })
         };
-        let is_majority = |answers: &[Answer]| {
+        let is_majority = |answers: &[MemberStatus]| {
             answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
         };
         // The logs of any majority together hold all chosen votes. So this replica need not wait for a member that timed out in a fetch, if
@@ -284,12 +290,12 @@ impl Learner {
             return Ok(RoundOutcome::Undecided);
         }
         let live = cached.filter(|first| *first > current.decree);
-        let serves_log = |answer: &&Answer| {
+        let serves_log = |answer: &&MemberStatus| {
             answer.log.min_decree_in_log <= asks_from(cx, window, answer) && self.has_log(answer.member)
         };
-        let is_fresh = |answer: &&Answer| !self.failed_logs.contains(&answer.member);
+        let is_fresh = |answer: &&MemberStatus| !self.failed_logs.contains(&answer.member);
         let ahead_of = |reference: Position| {
-            move |answer: &&Answer| {
+            move |answer: &&MemberStatus| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
                     // A member whose newest vote has a higher ballot may be ahead although its log is shorter. So the length of its log
                     // matters only if the fetch must close the gap up to the votes in this replica's cache.
@@ -300,7 +306,7 @@ impl Learner {
                 }
             }
         };
-        let sources = |reference: Position| -> Vec<Answer> {
+        let sources = |reference: Position| -> Vec<MemberStatus> {
             answers.iter().filter(serves_log).filter(ahead_of(reference)).copied().collect()
         };
         let may_come = self.answers.len() < cx.peers.len();
@@ -312,14 +318,14 @@ impl Learner {
             usable = sources(current);
         }
         if !usable.is_empty() {
-            let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
+            let fresh: Vec<MemberStatus> = usable.iter().filter(is_fresh).copied().collect();
             let Some(best) = self.silent.best(cx, fresh, may_come) else {
                 return Ok(RoundOutcome::Undecided);
             };
             let answer = prng.choose(&best).ok_or(usable)?;
             return Ok(RoundOutcome::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
-        let ahead: Vec<Answer> = answers.iter().filter(ahead_of(current)).copied().collect();
+        let ahead: Vec<MemberStatus> = answers.iter().filter(ahead_of(current)).copied().collect();
         if !ahead.is_empty() {
             return self.choose_checkpoint(cx, prng, claims, window, &ahead, &answers).ok_or(ahead);
         }
@@ -334,11 +340,11 @@ impl Learner {
         prng: &mut Prng,
         claims: &Claims,
         window: &LogWindow,
-        ahead: &[Answer],
-        answers: &[Answer],
+        ahead: &[MemberStatus],
+        answers: &[MemberStatus],
     ) -> Option<RoundOutcome> {
         let from = window.learns_from(cx);
-        let fits = |answer: &&Answer| {
+        let fits = |answer: &&MemberStatus| {
             let decree = answer.log.checkpointed_decree;
             decree >= from
                 && decree > Decree::ZERO
@@ -463,7 +469,7 @@ impl Learner {
 
 /// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no later checkpoint and a log that
 /// lacks only decree 0, the fetch starts at decree 1. That is safe, because the entry of decree 0 is always empty [HARD-397].
-fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
+fn asks_from(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
     let (log, newest) = (&source.log, source.newest);
     // With pipelining, the source's log may count as newer although it ends at this replica's last committed decree. Do not start fetching
     // beyond the end of that log.

@@ -97,7 +97,7 @@ impl Vote {
             return Err(EncodeError::RequestsInReconfiguration);
         }
         let size = content.requests.iter().map(|request| 4 + request.len() as u64).sum();
-        let parts = Parts {
+        let parts = VoteHead {
             cookie: &content.cookie,
             reconfiguration: content.reconfiguration.as_ref(),
             limit: CookieLimit::Enforced,
@@ -126,7 +126,7 @@ impl Vote {
         let version = header.version.max(self.version());
         let payload = if self.is_linked() { header.payload } else { 0 };
         let header = Header { version, payload, ..header };
-        let parts = Parts {
+        let parts = VoteHead {
             cookie: &cookie,
             reconfiguration: self.0.reconfiguration.as_ref(),
             // The cookie's length is not limited here: this replica has already accepted the value, so it must be able to accept it again.
@@ -395,7 +395,7 @@ fn count_requests(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
 }
 
 /// The fields of a vote that are encoded before its requests.
-struct Parts<'a> {
+struct VoteHead<'a> {
     cookie: &'a PrimaryCookie,
     reconfiguration: Option<&'a Arc<MemberSet>>,
     limit: CookieLimit,
@@ -403,7 +403,7 @@ struct Parts<'a> {
     link: Option<Link>,
 }
 
-impl Parts<'_> {
+impl VoteHead<'_> {
     /// Encodes a vote. The callback `requests` must append `size` bytes of requests and return the request count. The cookie's size is
     /// limited only by the message's length field [HARD-28].
     fn build(

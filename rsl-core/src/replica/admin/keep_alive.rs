@@ -20,7 +20,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const TAIL: u64 = 32 << 20;
 /// How long the sender of a state waits for the receiver to reconnect. A transfer can be resumed only if it has already run for this long.
 /// A transfer that breaks earlier starts over.
-pub(crate) const RETURN: Duration = Duration::from_secs(1);
+pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the last bytes of a transfer remain available for resending after the whole transfer has been sent.
 const LINGER: Duration = Duration::from_secs(30);
 
@@ -86,7 +86,10 @@ impl Stream {
     /// Waits for the receiver to reconnect. Returns whether a new connection has sent the rest of the stream.
     fn await_return(&self) -> bool {
         let mut senders = self.senders.lock();
-        while !senders.1 && (!self.changed.wait_for(&mut senders, RETURN).timed_out() || senders.0 > 0) {}
+        while !senders.1
+            && (!self.changed.wait_for(&mut senders, RECONNECT_TIMEOUT).timed_out() || senders.0 > 0)
+        {
+        }
         senders.1
     }
 }
@@ -125,8 +128,8 @@ impl LastTransfer {
         let sent = thread::scope(|scope| {
             let writer = thread::Builder::new()
                 .name("rsl state".to_owned())
-                .spawn_scoped(scope, move || span.in_scope(|| write(&mut Parts(sender))))?;
-            let may_return = || receiver.is_some() && begun.elapsed() >= RETURN;
+                .spawn_scoped(scope, move || span.in_scope(|| write(&mut ChunkSender(sender))))?;
+            let may_return = || receiver.is_some() && begun.elapsed() >= RECONNECT_TIMEOUT;
             let sent = stream.send(KEEP_ALIVE.len() as u64, into);
             let sent =
                 sent.or_else(|error| if may_return() && stream.await_return() { Ok(()) } else { Err(error) });
@@ -148,9 +151,9 @@ impl LastTransfer {
     }
 }
 
-struct Parts(SyncSender<Bytes>);
+struct ChunkSender(SyncSender<Bytes>);
 
-impl Write for Parts {
+impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver of the state is gone");
         if !bytes.is_empty() {
@@ -178,12 +181,13 @@ mod tests {
             go.send(()).unwrap();
             assert_eq!(sent.iter().find(|part| *part != KEEP_ALIVE[..]).unwrap(), "state");
         });
-        let ended = LastTransfer::default().send((None, Duration::ZERO), &mut Parts(sender), move |into| {
-            may_go.recv().unwrap();
-            loop {
-                into.write_all(b"state")?;
-            }
-        });
+        let ended =
+            LastTransfer::default().send((None, Duration::ZERO), &mut ChunkSender(sender), move |into| {
+                may_go.recv().unwrap();
+                loop {
+                    into.write_all(b"state")?;
+                }
+            });
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
         receiver.join().unwrap();
     }

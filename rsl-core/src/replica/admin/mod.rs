@@ -4,7 +4,7 @@ mod audit;
 mod keep_alive;
 mod own_move;
 
-pub(crate) use keep_alive::RETURN;
+pub(crate) use keep_alive::RECONNECT_TIMEOUT;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -229,7 +229,7 @@ impl Administration {
         let before = term();
         let (asker, found) = mpsc::channel();
         let is_confirmed = before.is_some()
-            && self.replica.ask_for_read(shared::Answer::Index(asker), CONFIRMATION_TIMEOUT).is_ok()
+            && self.replica.ask_for_read(shared::ReadCompletion::Index(asker), CONFIRMATION_TIMEOUT).is_ok()
             && found.recv_timeout(CONFIRMATION_TIMEOUT).is_ok();
         let description = self.describe()?;
         let ballot = if is_confirmed && term() == before { before.map(|(_, ballot)| ballot) } else { None };

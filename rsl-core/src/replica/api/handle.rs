@@ -12,7 +12,7 @@ use super::timer::{Timer, deadline};
 use crate::engine::{Command, Event, Role, Status, StopReason};
 use crate::node::LastChange;
 use crate::replica::shared::{
-    Answer, Cookie, Grouping, Life, LoopMessage, PeerHealth, Refused, Shared, Stats, Watcher,
+    Cookie, Grouping, Life, LoopMessage, PeerHealth, ReadCompletion, Refused, Shared, Stats, Watcher,
 };
 use crate::settings::without_stand_ins;
 use crate::threads::is_loop_thread;
@@ -117,7 +117,7 @@ impl Replica {
     ) -> Result<(), Refused> {
         let payload = request.into();
         self.shared().reads.check_len(payload.len())?;
-        self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
+        self.ask_for_read(ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     /// Calls `done` once the local state contains every write that was acknowledged before this call. If `timeout` expires first, `done`
@@ -132,7 +132,7 @@ impl Replica {
         done: impl FnOnce(Result<(), Refused>) + Send + 'static,
     ) -> Result<(), Refused> {
         if !self.shared().is_starting() {
-            return self.ask_for_read(Answer::Call(Box::new(done)), timeout);
+            return self.ask_for_read(ReadCompletion::Call(Box::new(done)), timeout);
         }
         // The reader threads normally enforce the timeout, but they do not run while the state is being restored. Use a timer instead.
         // `done` is called once, when the reply arrives or the timer fires.
@@ -147,12 +147,12 @@ impl Replica {
             drop(kept);
             end(result);
         };
-        self.ask_for_read(Answer::Call(Box::new(answer)), timeout)?;
+        self.ask_for_read(ReadCompletion::Call(Box::new(answer)), timeout)?;
         timer.get_or_init(|| Timer::start(until, move || late(Err(Refused::FastReadStale))));
         Ok(())
     }
 
-    pub(crate) fn ask_for_read(&self, answer: Answer, timeout: Duration) -> Result<(), Refused> {
+    pub(crate) fn ask_for_read(&self, answer: ReadCompletion, timeout: Duration) -> Result<(), Refused> {
         let shared = self.shared();
         if !shared.takes_reads() {
             return Err(Refused::ShuttingDown);

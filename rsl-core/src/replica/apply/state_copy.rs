@@ -10,7 +10,7 @@ use crate::net::address::real;
 use crate::net::admin::{self, Way};
 use crate::node::files::Watch;
 use crate::node::{CopyStep, Executor};
-use crate::replica::admin::RETURN;
+use crate::replica::admin::RECONNECT_TIMEOUT;
 use crate::replica::api::ReplicaHost;
 use crate::replica::files::{Copying, Files};
 use crate::replica::shared::{LoopMessage, Shared};
@@ -81,7 +81,7 @@ impl Read for Resuming<'_> {
                     ErrorKind::TimedOut | ErrorKind::WouldBlock | ErrorKind::Interrupted
                 ),
             };
-            if !has_ended || self.received == self.opened_at || self.begun.elapsed() < RETURN {
+            if !has_ended || self.received == self.opened_at || self.begun.elapsed() < RECONNECT_TIMEOUT {
                 return read.inspect(|count| self.received += *count as u64);
             }
             self.opened_at = self.received;

@@ -58,7 +58,7 @@ pub(crate) struct Driver {
 }
 
 /// The parts of the loop that are created while the replica starts.
-pub(crate) struct Parts {
+pub(crate) struct DriverSetup {
     pub(crate) node: AnyNode,
     pub(crate) actions: Vec<Action>,
     pub(crate) net: PacketService,
@@ -85,14 +85,14 @@ impl Turned {
 impl Driver {
     pub(crate) fn new(
         (shared, machine): (&Arc<Shared>, &Arc<dyn ReplicaHost>),
-        parts: Parts,
+        parts: DriverSetup,
         files: &Arc<Files>,
         transfers: Transfers,
         copier: &Arc<Copier>,
         callback_tasks: CallbackTasks,
         resolver: &Arc<Resolver>,
     ) -> Driver {
-        let Parts { node, actions, net, configuration } = parts;
+        let DriverSetup { node, actions, net, configuration } = parts;
         let waker = net.waker();
         shared.mailbox.connect(move || waker.wake());
         let mut driver = Driver {

@@ -15,6 +15,6 @@ pub use health::PeerHealth;
 pub(crate) use histogram::Histogram;
 pub(crate) use mailbox::{Ending, LoopMessage, Mailbox};
 pub(crate) use reading::{LoopReading, Reading, Replicas, STUCK};
-pub(crate) use reads::Answer;
+pub(crate) use reads::ReadCompletion;
 pub(crate) use run::{Life, Shared, Watcher};
 pub use stats::{Span, Stats};

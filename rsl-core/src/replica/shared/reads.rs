@@ -21,7 +21,7 @@ use crate::types::Decree;
 const OVERHEAD: u64 = 128;
 
 /// How a read is answered when the state is new enough, or when the read times out.
-pub(crate) enum Answer {
+pub(crate) enum ReadCompletion {
     /// The read is answered by calling the application's callback with this payload and cookie.
     Callback { payload: Bytes, cookie: Cookie },
     /// A function to call with the result. It must return quickly, because any thread of the replica may call it.
@@ -30,18 +30,18 @@ pub(crate) enum Answer {
     Index(mpsc::Sender<()>),
 }
 
-impl Answer {
+impl ReadCompletion {
     fn payload_len(&self) -> usize {
         match self {
-            Answer::Callback { payload, .. } => payload.len(),
-            Answer::Call(_) | Answer::Index(_) => 0,
+            ReadCompletion::Callback { payload, .. } => payload.len(),
+            ReadCompletion::Call(_) | ReadCompletion::Index(_) => 0,
         }
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for ReadCompletion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Answer")
+        f.write_str("ReadCompletion")
     }
 }
 
@@ -52,7 +52,7 @@ struct Read {
     at: Decree,
     /// Whether the read must wait until its decree is completely executed. A fast read may run as soon as that execution has begun.
     whole: bool,
-    answer: Answer,
+    answer: ReadCompletion,
     deadline: Instant,
 }
 
@@ -190,7 +190,7 @@ impl FastReads {
     ) -> Result<(), Refused> {
         let queue = self.queue.lock();
         let distance = self.check(&queue, at, payload.len(), timeout)?;
-        self.push(queue, distance == 0, at, Answer::Callback { payload, cookie }, timeout)
+        self.push(queue, distance == 0, at, ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. The staleness check is deferred until the
@@ -204,7 +204,7 @@ impl FastReads {
     ) -> Result<(), Refused> {
         let queue = self.queue.lock();
         self.check(&queue, Decree::ZERO, payload.len(), timeout)?;
-        self.push(queue, at == Decree::ZERO, at, Answer::Callback { payload, cookie }, timeout)
+        self.push(queue, at == Decree::ZERO, at, ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     fn push(
@@ -212,7 +212,7 @@ impl FastReads {
         mut queue: MutexGuard<'_, Queue>,
         is_ready: bool,
         at: Decree,
-        answer: Answer,
+        answer: ReadCompletion,
         timeout: Duration,
     ) -> Result<(), Refused> {
         queue.ready.try_reserve(1).map_err(|_| Refused::QueueFull)?;
@@ -233,7 +233,11 @@ impl FastReads {
     }
 
     /// Queues a consistent read. Returns the token by which the engine refers to the read.
-    pub(crate) fn submit_consistent(&self, answer: Answer, timeout: Duration) -> Result<ReadToken, Refused> {
+    pub(crate) fn submit_consistent(
+        &self,
+        answer: ReadCompletion,
+        timeout: Duration,
+    ) -> Result<ReadToken, Refused> {
         let mut queue = self.queue.lock();
         if queue.closed {
             return Err(Refused::ShuttingDown);
@@ -262,7 +266,7 @@ impl FastReads {
         let later = queue.asked.split_off(&(last + 1));
         for (number, mut read) in std::mem::replace(&mut queue.asked, later) {
             read.at = decree;
-            if let Answer::Index(asker) = &read.answer {
+            if let ReadCompletion::Index(asker) = &read.answer {
                 // The asker may have stopped waiting.
                 let _ = asker.send(());
                 queue.deadlines.remove(&(read.deadline, number));
@@ -275,7 +279,7 @@ impl FastReads {
                 continue;
             }
             queue.deadlines.remove(&(read.deadline, number));
-            if let Answer::Call(call) = read.answer {
+            if let ReadCompletion::Call(call) = read.answer {
                 queue.bytes -= size(0);
                 calls.push(call);
             } else {
@@ -329,9 +333,9 @@ impl FastReads {
         let mut cookies = Vec::new();
         for read in ready.into_iter().chain(by_number.into_values()) {
             match read.answer {
-                Answer::Callback { cookie, .. } => cookies.push(cookie),
-                Answer::Call(call) => call(Err(Refused::ShuttingDown)),
-                Answer::Index(_) => {}
+                ReadCompletion::Callback { cookie, .. } => cookies.push(cookie),
+                ReadCompletion::Call(call) => call(Err(Refused::ShuttingDown)),
+                ReadCompletion::Index(_) => {}
             }
         }
         cookies
@@ -354,9 +358,9 @@ impl FastReads {
             };
             let reached = self.is_reached(&read);
             let (payload, cookie) = match read.answer {
-                Answer::Callback { payload, cookie } => (payload, cookie),
-                Answer::Index(_) => continue,
-                Answer::Call(call) => {
+                ReadCompletion::Callback { payload, cookie } => (payload, cookie),
+                ReadCompletion::Index(_) => continue,
+                ReadCompletion::Call(call) => {
                     call(if reached { Ok(()) } else { Err(Refused::FastReadStale) });
                     continue;
                 }
@@ -475,7 +479,7 @@ mod tests {
         let (progress, reads) = reads(5);
         let payload = |len| Bytes::from(vec![0; len]);
         let of = |at, len, timeout| reads.submit(Decree(at), payload(len), Cookie(1), timeout);
-        let consistent = |len| Answer::Callback { payload: payload(len), cookie: Cookie(1) };
+        let consistent = |len| ReadCompletion::Callback { payload: payload(len), cookie: Cookie(1) };
         let take = |count| (0..count).for_each(|_| assert!(matches!(reads.next(), Next::Work(_))));
         assert_eq!(of(10, (2 << 20) + 1, LONG), Err(Refused::InvalidParameter));
         assert_eq!(of(10, 2 << 20, LONG), Ok(()), "above the message limit");
@@ -487,7 +491,7 @@ mod tests {
         // They leave at their deadlines, when their decree is found, and when it is executed.
         of(15, 100, Duration::from_nanos(1)).unwrap();
         of(11, 100, LONG).unwrap();
-        reads.submit_consistent(Answer::Call(Box::new(drop)), LONG).unwrap();
+        reads.submit_consistent(ReadCompletion::Call(Box::new(drop)), LONG).unwrap();
         reads.found(reads.submit_consistent(consistent(100), LONG).unwrap(), Decree(0));
         reads.found(reads.submit_consistent(consistent(100), LONG).unwrap(), Decree(11));
         reads.found(reads.submit_consistent(consistent(100), NO_WAIT).unwrap(), Decree(12));

@@ -16,7 +16,7 @@ use crate::replica::api::{CallbackHost, Replica, ReplicaHost, StateMachine};
 use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
-use crate::replica::driver::Parts;
+use crate::replica::driver::DriverSetup;
 use crate::replica::files::{FileSettings, SystemTimer, reserve_for, warn_if_public};
 use crate::replica::peers::Addresses;
 use crate::replica::shared::{Refused, Shared};
@@ -208,7 +208,7 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
         now,
         &mut actions,
     );
-    let parts = Parts { node, actions, net, configuration: started.recovered.voting_configuration };
+    let parts = DriverSetup { node, actions, net, configuration: started.recovered.voting_configuration };
     spawn(launcher, shared, parts, Log::new(started.log, device, &started.files, shared), servers, home)
 }
 

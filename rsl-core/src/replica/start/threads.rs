@@ -13,7 +13,7 @@ use crate::replica::api::{LookUps, answer_read};
 use crate::replica::apply::{CallbackTasks, CallbackThread, ExecutionThread, ThreadGroups};
 use crate::replica::catch_up::{Copier, Servers, Transfers};
 use crate::replica::commit::Log;
-use crate::replica::driver::{Driver, LoopThreads, Parts};
+use crate::replica::driver::{Driver, DriverSetup, LoopThreads};
 use crate::replica::shared::Shared;
 use crate::runtime::{Counted, Poller, Priority, ThreadGroup, ThreadSpawner, pin};
 use crate::threads::event_loop::Place;
@@ -68,7 +68,7 @@ fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
 pub(crate) fn spawn(
     launcher: &Launcher,
     shared: &Arc<Shared>,
-    parts: Parts,
+    parts: DriverSetup,
     log: Arc<Log>,
     servers: Servers,
     home: Home,

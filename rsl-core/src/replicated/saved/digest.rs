@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock, Mutex, RwLock};
 use serde::ser::{self, Serialize};
 
 use super::Error;
-use crate::replicated::print::mix;
+use crate::replicated::command_hash::mix;
 
 /// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a text.
 const JSON_NUMBER: &str = "$serde_json::private::Number";
@@ -250,9 +250,17 @@ impl<'a> Hasher<'a> {
         Hasher { depth, is_some: false, ..self }
     }
 
-    fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<Parts<'a>, Error> {
+    fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<CompoundDigest<'a>, Error> {
         let inner = if variant.is_some() { self.deeper().deeper() } else { self.deeper() };
-        Ok(Parts { inner, variant, has_order, list: List::EMPTY, sum: 0, key: (0, false), lends: true })
+        Ok(CompoundDigest {
+            inner,
+            variant,
+            has_order,
+            list: List::EMPTY,
+            sum: 0,
+            key: (0, false),
+            lends: true,
+        })
     }
 
     fn float(self, number: f64) -> Hashed {
@@ -280,7 +288,7 @@ impl<'a> Hasher<'a> {
 }
 
 /// Hashes a compound value, such as a struct, a list or a map, one element at a time.
-struct Parts<'a> {
+struct CompoundDigest<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
     has_order: bool,
@@ -298,7 +306,7 @@ fn in_variant(variant: &str, hash: u64) -> Hashed {
     Hashed { hash: mix(1, mix(text_hash(variant), hash)), kind: Kind::Compound }
 }
 
-impl Parts<'_> {
+impl CompoundDigest<'_> {
     #[inline]
     fn add(&mut self, hash: u64) {
         if self.has_order {
@@ -345,13 +353,13 @@ macro_rules! integers {
 impl<'a> ser::Serializer for Hasher<'a> {
     type Ok = Hashed;
     type Error = Error;
-    type SerializeSeq = Parts<'a>;
-    type SerializeTuple = Parts<'a>;
-    type SerializeTupleStruct = Parts<'a>;
-    type SerializeTupleVariant = Parts<'a>;
-    type SerializeMap = Parts<'a>;
-    type SerializeStruct = Parts<'a>;
-    type SerializeStructVariant = Parts<'a>;
+    type SerializeSeq = CompoundDigest<'a>;
+    type SerializeTuple = CompoundDigest<'a>;
+    type SerializeTupleStruct = CompoundDigest<'a>;
+    type SerializeTupleVariant = CompoundDigest<'a>;
+    type SerializeMap = CompoundDigest<'a>;
+    type SerializeStruct = CompoundDigest<'a>;
+    type SerializeStructVariant = CompoundDigest<'a>;
 
     integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_bool: bool);
@@ -427,16 +435,16 @@ impl<'a> ser::Serializer for Hasher<'a> {
         Ok(in_variant(variant, self.deeper().nested(value)?.hash))
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
         let has_order = self.is_stored && is_list(self.type_name);
-        Ok(Parts { lends: has_order, ..self.parts(None, has_order)? })
+        Ok(CompoundDigest { lends: has_order, ..self.parts(None, has_order)? })
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_tuple(self, _: usize) -> Result<CompoundDigest<'a>, Error> {
         self.parts(None, true)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundDigest<'a>, Error> {
         self.parts(None, true)
     }
 
@@ -446,15 +454,15 @@ impl<'a> ser::Serializer for Hasher<'a> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a>, Error> {
+    ) -> Result<CompoundDigest<'a>, Error> {
         self.parts(Some(variant), true)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
-        Ok(Parts { lends: is_map(self.type_name), ..self.parts(None, false)? })
+    fn serialize_map(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
+        Ok(CompoundDigest { lends: is_map(self.type_name), ..self.parts(None, false)? })
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundDigest<'a>, Error> {
         self.parts(None, false)
     }
 
@@ -464,14 +472,14 @@ impl<'a> ser::Serializer for Hasher<'a> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a>, Error> {
+    ) -> Result<CompoundDigest<'a>, Error> {
         self.parts(Some(variant), false)
     }
 }
 
 macro_rules! parts {
     ($($trait:ident { $($methods:tt)* })*) => {$(
-        impl ser::$trait for Parts<'_> {
+        impl ser::$trait for CompoundDigest<'_> {
             type Ok = Hashed;
             type Error = Error;
 

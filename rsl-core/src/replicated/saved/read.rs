@@ -92,9 +92,12 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a list or a map with `visit`, and then consumes the end marker. The visitor of a tuple would leave that marker unread.
-    fn parts<T>(&mut self, visit: impl FnOnce(&mut Parts<'_, R>) -> Result<T, Error>) -> Result<T, Error> {
+    fn parts<T>(
+        &mut self,
+        visit: impl FnOnce(&mut CompoundReader<'_, R>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         self.nested(|reader| {
-            let mut parts = Parts { reader, has_ended: false };
+            let mut parts = CompoundReader { reader, has_ended: false };
             let value = visit(&mut parts)?;
             if parts.has_next()? {
                 Err(Error::custom("a list has more items than its type"))
@@ -105,19 +108,19 @@ impl<R: Read> Reader<R> {
     }
 }
 
-struct Parts<'a, R> {
+struct CompoundReader<'a, R> {
     reader: &'a mut Reader<R>,
     has_ended: bool,
 }
 
-impl<R: Read> Parts<'_, R> {
+impl<R: Read> CompoundReader<'_, R> {
     fn has_next(&mut self) -> Result<bool, Error> {
         self.has_ended = self.has_ended || self.reader.takes(Header::Break)?;
         Ok(!self.has_ended)
     }
 }
 
-impl<'de, R: Read> de::SeqAccess<'de> for Parts<'_, R> {
+impl<'de, R: Read> de::SeqAccess<'de> for CompoundReader<'_, R> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -125,7 +128,7 @@ impl<'de, R: Read> de::SeqAccess<'de> for Parts<'_, R> {
     }
 }
 
-impl<'de, R: Read> de::MapAccess<'de> for Parts<'_, R> {
+impl<'de, R: Read> de::MapAccess<'de> for CompoundReader<'_, R> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {

@@ -51,7 +51,7 @@ struct Writer<W: Sink> {
 }
 
 /// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum variant, otherwise one.
-struct Parts<'a, W: Sink> {
+struct CompoundWriter<'a, W: Sink> {
     writer: &'a mut Writer<W>,
     ends: usize,
 }
@@ -75,13 +75,13 @@ impl<W: Sink> Writer<W> {
         Ok(self.sink.wide(bits)?)
     }
 
-    fn begin(&mut self, variant: Option<&str>, header: Header) -> Result<Parts<'_, W>, Error> {
+    fn begin(&mut self, variant: Option<&str>, header: Header) -> Result<CompoundWriter<'_, W>, Error> {
         if let Some(variant) = variant {
             self.put(Header::Map(None))?;
             self.text(variant)?;
         }
         self.put(header)?;
-        Ok(Parts { writer: self, ends: 1 + usize::from(variant.is_some()) })
+        Ok(CompoundWriter { writer: self, ends: 1 + usize::from(variant.is_some()) })
     }
 }
 
@@ -97,13 +97,13 @@ macro_rules! integers {
 impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     type Ok = ();
     type Error = Error;
-    type SerializeSeq = Parts<'a, W>;
-    type SerializeTuple = Parts<'a, W>;
-    type SerializeTupleStruct = Parts<'a, W>;
-    type SerializeTupleVariant = Parts<'a, W>;
-    type SerializeMap = Parts<'a, W>;
-    type SerializeStruct = Parts<'a, W>;
-    type SerializeStructVariant = Parts<'a, W>;
+    type SerializeSeq = CompoundWriter<'a, W>;
+    type SerializeTuple = CompoundWriter<'a, W>;
+    type SerializeTupleStruct = CompoundWriter<'a, W>;
+    type SerializeTupleVariant = CompoundWriter<'a, W>;
+    type SerializeMap = CompoundWriter<'a, W>;
+    type SerializeStruct = CompoundWriter<'a, W>;
+    type SerializeStructVariant = CompoundWriter<'a, W>;
 
     integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
@@ -176,15 +176,15 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
         self.collect_map([(variant, value)])
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a, W>, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(None, Header::Array(None))
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Parts<'a, W>, Error> {
+    fn serialize_tuple(self, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(None, Header::Array(None))
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a, W>, Error> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(None, Header::Array(None))
     }
 
@@ -194,15 +194,15 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a, W>, Error> {
+    ) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(Some(variant), Header::Array(None))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a, W>, Error> {
+    fn serialize_map(self, _: Option<usize>) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(None, Header::Map(None))
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a, W>, Error> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(None, Header::Map(None))
     }
 
@@ -212,14 +212,14 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a, W>, Error> {
+    ) -> Result<CompoundWriter<'a, W>, Error> {
         self.begin(Some(variant), Header::Map(None))
     }
 }
 
 macro_rules! parts {
     ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
-        impl<W: Sink> ser::$trait for Parts<'_, W> {
+        impl<W: Sink> ser::$trait for CompoundWriter<'_, W> {
             type Ok = ();
             type Error = Error;
 

@@ -115,7 +115,7 @@ impl Service {
             applied.failed_digest.is_some() || reports().any(|report| report.failed_digest.is_some());
         // A store that has just started does not know how long a digest takes. In a crash loop, it would keep
         // all members busy with digests.
-        let defers_starts = cx.state.stored.is_on() && !self.rest.has_lasted(MIN_DIGEST_PAUSE);
+        let defers_starts = cx.state.stored.is_on() && !self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         let after = reports()
             .filter(|report| !(defers_starts && awaits_check(report)))
             .filter_map(|report| report.wants_digest_after)
@@ -136,7 +136,7 @@ impl Service {
             || !(is_reproduced || has_verdict)
             || after.is_some();
         let pause = if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE };
-        let is_rested = self.rest.has_lasted(pause) && self.delegation.has_rested(&applied, pause);
+        let is_rested = self.schedule.has_lasted(pause) && self.delegation.has_rested(&applied, pause);
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
     }
 

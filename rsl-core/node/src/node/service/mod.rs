@@ -37,7 +37,7 @@ use crate::format::{MAX_SKIPS, Subject};
 use crate::service_data::Time;
 use crate::shared::Offset;
 use crate::start::Started;
-use crate::state_check::{Applied, MAX_DIGESTS, Rest, SAMPLE_PARTS};
+use crate::state_check::{Applied, DigestSchedule, MAX_DIGESTS, SAMPLE_PARTS};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
 use crate::wire::{Checked, Named, ServiceReport, StateReport};
@@ -133,7 +133,7 @@ pub(super) struct Service {
     clock: Offset,
     comparison: Comparison,
     checking: Checking,
-    rest: Rest,
+    schedule: DigestSchedule,
     delegation: Delegation,
     leading: Leading,
     repairing: Repairing,
@@ -156,7 +156,7 @@ impl Service {
             clock: Offset::default(),
             comparison: Comparison::default(),
             checking: Checking::default(),
-            rest: Rest::default(),
+            schedule: DigestSchedule::default(),
             delegation: Delegation::default(),
             leading: Leading::default(),
             repairing: Repairing::new(started),
@@ -258,7 +258,7 @@ impl Service {
             self.watch_clocks(cx, peers, now);
             self.watch_releases(cx, peers);
             let applied = cx.state.service.applied.lock();
-            self.rest.update(applied.digest_count, applied.digest_took, now);
+            self.schedule.update(applied.digest_count, applied.digest_took, now);
             drop(applied);
             self.watch_verdict(cx, now);
             self.watch_rollout(cx);

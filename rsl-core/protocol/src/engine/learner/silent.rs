@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Answer;
+use super::MemberStatus;
 use crate::engine::context::Context;
 use crate::types::{Instant, MemberId};
 
@@ -106,10 +106,11 @@ impl SilentSources {
     pub(super) fn best(
         &mut self,
         cx: &Context,
-        mut candidates: Vec<Answer>,
+        mut candidates: Vec<MemberStatus>,
         may_come: bool,
-    ) -> Option<Vec<Answer>> {
-        let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
+    ) -> Option<Vec<MemberStatus>> {
+        let rank =
+            |answer: &MemberStatus| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();
         candidates.retain(|answer| rank(answer) == best);
         let is_early = best.is_some() && self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);

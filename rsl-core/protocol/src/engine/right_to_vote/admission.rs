@@ -42,7 +42,7 @@ const NON_VOTER_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry that this replica has sent since it started.
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct InquiryAnswer {
     /// The number of the inquiry that the member has answered.
     number: u64,
     newest: Newest,
@@ -85,7 +85,7 @@ struct Loss {
     /// The total time spent waiting for replies from the other members. It excludes time spent fetching from another member, because the
     /// replica sends no queries then.
     waited: Duration,
-    answers: BTreeMap<MemberId, Answer>,
+    answers: BTreeMap<MemberId, InquiryAnswer>,
     /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own ballot.
     primary: Option<Position>,
     /// The value that `waited` had when `primary` was set.
@@ -343,7 +343,7 @@ impl Admission {
         let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;
         };
-        let answer = Answer { number, newest, promised, version, doubt, heard_at: loss.waited };
+        let answer = InquiryAnswer { number, newest, promised, version, doubt, heard_at: loss.waited };
         let leads = status.state == Role::Primary as u32 && promised.member == header.member;
         loss.note_primary(
             header.member,

@@ -64,7 +64,7 @@ impl Service {
         // The interval guards against a member in a crash loop. An unchecked primary means that the whole set
         // may have restarted, and then no member is ready.
         let is_urgent = applied.checked() == Checked::Unchecked && cx.state.request_queue.is_open();
-        let may_ask = is_urgent || self.rest.has_lasted(MIN_DIGEST_PAUSE);
+        let may_ask = is_urgent || self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         let missing = if may_ask { applied.left_out.max(first) } else { None };
         let saved = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
         saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())

@@ -8,7 +8,7 @@ use super::recording::digest_kind;
 use crate::engine::Event;
 use crate::node::context::Context;
 use crate::node::service::Service;
-use crate::state_check::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST, ROUTINE_PAUSE, Rest};
+use crate::state_check::{Applied, DigestSchedule, MIN_DIGEST_PAUSE, QUICK_DIGEST, ROUTINE_PAUSE};
 use crate::types::{Decree, Instant, RareBranch};
 use crate::wire::ServiceReport;
 
@@ -18,7 +18,7 @@ const CATCH_UP: u32 = 4;
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Delegation {
     /// The time since the last digest of the other voters.
-    rest: Rest,
+    schedule: DigestSchedule,
     /// The decree of the last delegated digest, and when the loop noticed it.
     last: Option<(Decree, Instant)>,
     /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the log's newest digest at that
@@ -41,7 +41,7 @@ impl Delegation {
     /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters finish, and lasts for the
     /// digest's duration multiplied by `times`.
     pub(in crate::node::service) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
-        applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
+        applied.delegated.is_none() || (applied.unrecorded().is_none() && self.schedule.has_lasted(times))
     }
 
     /// Makes this member take the next digest itself.
@@ -118,7 +118,7 @@ impl Service {
         let is_awaited = delegates.iter().any(|report| report.wants_digest_after >= Some(recorded));
 
         let delegation = &mut self.delegation;
-        delegation.rest.update(newest.unwrap_or_default().0, quickest, now);
+        delegation.schedule.update(newest.unwrap_or_default().0, quickest, now);
         if delegation.last.map(|(decree, _)| decree) != applied.delegated {
             delegation.last = applied.delegated.map(|decree| (decree, now));
         }
@@ -128,7 +128,7 @@ impl Service {
         // finished its digest and is waiting to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
-            || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));
+            || (is_awaited && newest >= unrecorded && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
         let has_failed = unrecorded.is_some() && (!can_agree || is_late);
         let is_owed = needs_own || has_failed || !cx.state.request_queue.is_open();
         let owed = applied.delegated.filter(|_| is_owed);

@@ -69,7 +69,7 @@ impl Service {
         // A member that has copied the state since the last digest needs another digest to confirm its copy.
         let is_recorded = shared.applied.lock().reproduced() > Some(after);
         let asks_again =
-            is_recorded && now >= self.judging.asks_again_at && self.rest.has_lasted(MIN_DIGEST_PAUSE);
+            is_recorded && now >= self.judging.asks_again_at && self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         if asks_again || !is_recorded {
             self.judging.asks_again_at = now + REPEAT_PAUSE;
         }

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::wait::Wait;
-use super::{Admission, Answer, Loss};
+use super::{Admission, InquiryAnswer, Loss};
 use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
@@ -136,7 +136,7 @@ impl Loss {
         Some(self.listened_at? + left.min(LISTENING_STEP))
     }
 
-    fn members_with(&self, property: impl Fn(&Answer) -> bool) -> Vec<MemberId> {
+    fn members_with(&self, property: impl Fn(&InquiryAnswer) -> bool) -> Vec<MemberId> {
         self.answers.iter().filter(|(_, answer)| property(answer)).map(|(member, _)| *member).collect()
     }
 
@@ -159,7 +159,7 @@ impl Loss {
     /// of a new configuration or a state prepared by an operator. An idle member whose log ends at a checkpoint can look as if it were in
     /// the initial state, but it reports explicitly that it has accepted votes.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
-        let had_one = |answer: &Answer| {
+        let had_one = |answer: &InquiryAnswer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
         };
         let is_at_start = match self.founding {
@@ -255,7 +255,7 @@ impl Loss {
         let has_all = silent.is_empty() && !self.answers.is_empty();
         // Once an operator has vouched, the replica does not wait for votes that only a vanished member holds. It never
         // waits for a vanished non-voting member.
-        let counts = |(member, answer): &(&MemberId, &Answer)| {
+        let counts = |(member, answer): &(&MemberId, &InquiryAnswer)| {
             (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
         };
         if self.answers.iter().filter(counts).any(|(_, answer)| window.is_ahead(cx, &answer.newest)) {

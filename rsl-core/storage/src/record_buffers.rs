@@ -10,7 +10,7 @@ pub(crate) const UNCACHED: usize = 128 * 1024;
 
 /// A sequence of encoded log records, held in one or more buffers.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct RecordBuffers {
     /// The long votes, each with the offset in `rest` at which it must be inserted.
     long: Vec<(usize, Bytes)>,
     long_len: usize,
@@ -18,7 +18,7 @@ pub(crate) struct Parts {
     rest: Vec<u8>,
 }
 
-impl Parts {
+impl RecordBuffers {
     pub(crate) const fn len(&self) -> usize {
         self.long_len + self.rest.len()
     }
@@ -47,7 +47,7 @@ impl Parts {
         }
     }
 
-    pub(crate) fn extend(&mut self, next: &Parts) {
+    pub(crate) fn extend(&mut self, next: &RecordBuffers) {
         self.long.extend(next.long.iter().map(|(at, vote)| (self.rest.len() + at, vote.clone())));
         self.long_len += next.long_len;
         self.rest.extend_from_slice(&next.rest);
@@ -95,9 +95,9 @@ mod tests {
     #[test]
     fn parts_hold_the_same_bytes_as_one_buffer() {
         let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
-        let (mut all, mut expected) = (Parts::default(), Vec::new());
+        let (mut all, mut expected) = (RecordBuffers::default(), Vec::new());
         for lengths in [[5, UNCACHED], [UNCACHED + 1, 2 * UNCACHED], [UNCACHED, 600]] {
-            let mut parts = Parts::default();
+            let mut parts = RecordBuffers::default();
             for (byte, length) in (1..).zip(lengths) {
                 let content =
                     VoteContent { requests: vec![vec![byte; length].into()], ..VoteContent::default() };

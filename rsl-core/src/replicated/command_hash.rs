@@ -8,7 +8,7 @@ use serde::ser::{self, Serialize};
 
 /// The hash of a value, and the properties that were found while hashing it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Print {
+pub(super) struct CommandHash {
     pub(super) hash: u64,
     /// Whether the value looks like a default. That is true for zero, an empty value, `None`, a variant without data, and any value that
     /// consists only of these.
@@ -21,7 +21,7 @@ pub(super) struct Print {
 
 /// The serializer that hashes a value. Each variant hashes for a different purpose.
 #[derive(Clone, Copy)]
-pub(super) enum Printer<'a> {
+pub(super) enum CommandHasher<'a> {
     /// Hashes the whole value, to compare a command with its decoded copy. The order of the elements in collections such as `HashSet` is
     /// ignored.
     Whole,
@@ -73,33 +73,34 @@ pub(super) fn key(name: &str) -> u64 {
     hash(b's', name.as_bytes())
 }
 
-const NULL: Print = Print { hash: 0, is_blank: true, is_null: true, is_lost: false };
+const NULL: CommandHash = CommandHash { hash: 0, is_blank: true, is_null: true, is_lost: false };
 
-impl<'a> Printer<'a> {
-    fn scalar(self, hash: u64, is_blank: bool) -> Result<Print, Error> {
-        if let Printer::Scalars(all, key) = self {
+impl<'a> CommandHasher<'a> {
+    fn scalar(self, hash: u64, is_blank: bool) -> Result<CommandHash, Error> {
+        if let CommandHasher::Scalars(all, key) = self {
             all.borrow_mut().push((key, hash));
         }
-        Ok(Print { hash, is_blank, ..Print::default() })
+        Ok(CommandHash { hash, is_blank, ..CommandHash::default() })
     }
 
-    fn parts(self, variant: &str, has_order: bool) -> Result<Parts<'a>, Error> {
-        let print = Print { hash: key(variant), is_blank: variant.is_empty(), ..Print::default() };
-        Ok(Parts { printer: self, print, has_order, key: 0 })
+    fn parts(self, variant: &str, has_order: bool) -> Result<CompoundHasher<'a>, Error> {
+        let print =
+            CommandHash { hash: key(variant), is_blank: variant.is_empty(), ..CommandHash::default() };
+        Ok(CompoundHasher { printer: self, print, has_order, key: 0 })
     }
 }
 
 /// Hashes a compound value, such as a struct, a list or a map, one element at a time.
-pub(super) struct Parts<'a> {
-    printer: Printer<'a>,
-    print: Print,
+pub(super) struct CompoundHasher<'a> {
+    printer: CommandHasher<'a>,
+    print: CommandHash,
     has_order: bool,
     /// The hash of the map key whose value comes next.
     key: u64,
 }
 
-impl Parts<'_> {
-    fn add(&mut self, hash: u64, part: Print) {
+impl CompoundHasher<'_> {
+    fn add(&mut self, hash: u64, part: CommandHash) {
         let print = &mut self.print;
         print.hash =
             if self.has_order { mix(print.hash, hash) } else { print.hash.wrapping_add(mix(1, hash)) };
@@ -109,111 +110,121 @@ impl Parts<'_> {
 
     fn item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let item = item.serialize(self.printer)?;
-        self.add(item.hash, Print { is_blank: false, ..item });
+        self.add(item.hash, CommandHash { is_blank: false, ..item });
         Ok(())
     }
 
-    fn value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<Print, Error> {
-        value.serialize(if let Printer::Scalars(all, _) = self.printer {
-            Printer::Scalars(all, key)
+    fn value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
+        value.serialize(if let CommandHasher::Scalars(all, _) = self.printer {
+            CommandHasher::Scalars(all, key)
         } else {
             self.printer
         })
     }
 
-    fn entry(&mut self, key: u64, value: Print) {
-        if let Printer::NotingBlanks(keys) = self.printer {
+    fn entry(&mut self, key: u64, value: CommandHash) {
+        if let CommandHasher::NotingBlanks(keys) = self.printer {
             keys.borrow_mut().extend(value.is_blank.then_some(key));
         }
-        let is_left_out = matches!(self.printer, Printer::Without(keys) if keys.contains(&key));
+        let is_left_out = matches!(self.printer, CommandHasher::Without(keys) if keys.contains(&key));
         self.add(mix(key, if is_left_out { 0 } else { value.hash }), value);
     }
 }
 
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
-        fn $method(self, number: $type) -> Result<Print, Error> {
+        fn $method(self, number: $type) -> Result<CommandHash, Error> {
             self.scalar(hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
         }
     )*};
 }
 
-impl<'a> ser::Serializer for Printer<'a> {
-    type Ok = Print;
+impl<'a> ser::Serializer for CommandHasher<'a> {
+    type Ok = CommandHash;
     type Error = Error;
-    type SerializeSeq = Parts<'a>;
-    type SerializeTuple = Parts<'a>;
-    type SerializeTupleStruct = Parts<'a>;
-    type SerializeTupleVariant = Parts<'a>;
-    type SerializeMap = Parts<'a>;
-    type SerializeStruct = Parts<'a>;
-    type SerializeStructVariant = Parts<'a>;
+    type SerializeSeq = CompoundHasher<'a>;
+    type SerializeTuple = CompoundHasher<'a>;
+    type SerializeTupleStruct = CompoundHasher<'a>;
+    type SerializeTupleVariant = CompoundHasher<'a>;
+    type SerializeMap = CompoundHasher<'a>;
+    type SerializeStruct = CompoundHasher<'a>;
+    type SerializeStructVariant = CompoundHasher<'a>;
 
     integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
-    fn serialize_u128(self, number: u128) -> Result<Print, Error> {
+    fn serialize_u128(self, number: u128) -> Result<CommandHash, Error> {
         self.scalar(hash(b'i', &number.to_le_bytes()), number == 0)
     }
 
-    fn serialize_bool(self, is_true: bool) -> Result<Print, Error> {
+    fn serialize_bool(self, is_true: bool) -> Result<CommandHash, Error> {
         self.scalar(hash(b'b', &[is_true.into()]), !is_true)
     }
 
-    fn serialize_f32(self, number: f32) -> Result<Print, Error> {
+    fn serialize_f32(self, number: f32) -> Result<CommandHash, Error> {
         self.serialize_f64(number.into())
     }
 
-    fn serialize_f64(self, number: f64) -> Result<Print, Error> {
+    fn serialize_f64(self, number: f64) -> Result<CommandHash, Error> {
         // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
         let is_null = !number.is_finite();
-        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|print| Print {
+        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|print| CommandHash {
             is_null,
             is_lost: is_null,
             ..print
         })
     }
 
-    fn serialize_char(self, letter: char) -> Result<Print, Error> {
+    fn serialize_char(self, letter: char) -> Result<CommandHash, Error> {
         self.serialize_str(letter.encode_utf8(&mut [0; 4]))
     }
 
-    fn serialize_str(self, text: &str) -> Result<Print, Error> {
+    fn serialize_str(self, text: &str) -> Result<CommandHash, Error> {
         self.scalar(key(text), text.is_empty())
     }
 
-    fn serialize_bytes(self, bytes: &[u8]) -> Result<Print, Error> {
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<CommandHash, Error> {
         self.scalar(hash(b'x', bytes), bytes.is_empty())
     }
 
-    fn serialize_none(self) -> Result<Print, Error> {
+    fn serialize_none(self) -> Result<CommandHash, Error> {
         Ok(NULL)
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Print, Error> {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<CommandHash, Error> {
         let value = value.serialize(self)?;
         let is_lost = value.is_lost || value.is_null;
-        Ok(Print { hash: mix(2, value.hash), is_null: value.is_null, is_lost, ..Print::default() })
+        Ok(CommandHash {
+            hash: mix(2, value.hash),
+            is_null: value.is_null,
+            is_lost,
+            ..CommandHash::default()
+        })
     }
 
-    fn serialize_unit(self) -> Result<Print, Error> {
+    fn serialize_unit(self) -> Result<CommandHash, Error> {
         Ok(NULL)
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<Print, Error> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<CommandHash, Error> {
         Ok(NULL)
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<Print, Error> {
-        Ok(Print { hash: mix(3, key(variant)), is_blank: true, ..Print::default() })
+    fn serialize_unit_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+    ) -> Result<CommandHash, Error> {
+        Ok(CommandHash { hash: mix(3, key(variant)), is_blank: true, ..CommandHash::default() })
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
         _: &'static str,
         value: &T,
-    ) -> Result<Print, Error> {
+    ) -> Result<CommandHash, Error> {
         value.serialize(self)
     }
 
@@ -223,20 +234,20 @@ impl<'a> ser::Serializer for Printer<'a> {
         _: u32,
         variant: &'static str,
         value: &T,
-    ) -> Result<Print, Error> {
+    ) -> Result<CommandHash, Error> {
         let mut parts = self.parts(variant, true)?;
         parts.item(value).map(|()| parts.print)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
         self.parts("", false)
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_tuple(self, _: usize) -> Result<CompoundHasher<'a>, Error> {
         self.parts("", true)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
         self.parts("", true)
     }
 
@@ -246,15 +257,15 @@ impl<'a> ser::Serializer for Printer<'a> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a>, Error> {
+    ) -> Result<CompoundHasher<'a>, Error> {
         self.parts(variant, true)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+    fn serialize_map(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
         self.parts("", false)
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
         self.parts("", false)
     }
 
@@ -264,20 +275,20 @@ impl<'a> ser::Serializer for Printer<'a> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Parts<'a>, Error> {
+    ) -> Result<CompoundHasher<'a>, Error> {
         self.parts(variant, false)
     }
 }
 
 macro_rules! parts {
     ($($trait:ident { $($methods:tt)* })*) => {$(
-        impl ser::$trait for Parts<'_> {
-            type Ok = Print;
+        impl ser::$trait for CompoundHasher<'_> {
+            type Ok = CommandHash;
             type Error = Error;
 
             $($methods)*
 
-            fn end(self) -> Result<Print, Error> {
+            fn end(self) -> Result<CommandHash, Error> {
                 Ok(self.print)
             }
         }
@@ -308,7 +319,7 @@ parts!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::seri
 parts!(structs: SerializeStruct, SerializeStructVariant);
 parts!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(Printer::Whole).map(|key| self.key = key.hash)
+        key.serialize(CommandHasher::Whole).map(|key| self.key = key.hash)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
