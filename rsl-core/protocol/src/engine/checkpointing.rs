@@ -1,5 +1,7 @@
 //! Checkpoints: when to save or copy one, and when to start another log file.
 
+mod copying;
+
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use std::time::Duration;
 use super::context::{Context, Role, is_due};
 use super::effect::{Apply, Destination, FetchId, SaveRequest};
 use super::emitter::Emitter;
-use super::input::{FetchOutcome, SaveOutcome};
+use super::input::SaveOutcome;
 use super::membership::Membership;
 use super::prng::Prng;
 use super::recovered::{CheckpointInfo, Recovered};
@@ -196,10 +198,6 @@ impl Checkpointing {
         self.pending.map(|pending| pending.at)
     }
 
-    pub(super) const fn copy_at(&self) -> Option<Decree> {
-        self.copy_at
-    }
-
     /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled or waits for a retry.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
@@ -267,40 +265,6 @@ impl Checkpointing {
             return offered;
         }
         LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.intact_range(cx) }
-    }
-
-    pub(super) fn set_saves_itself(&mut self, cx: &Context, yes: bool) {
-        self.saves_itself = yes;
-        if let Some(at) = self.copy_at.take_if(|_| yes) {
-            self.want_copy(cx, at);
-        }
-    }
-
-    /// Whether this primary copies checkpoints instead of saving them. If the application keeps its state on disk, a checkpoint is useful
-    /// only to the member that saved it, so the primary saves its own.
-    fn copies_checkpoints(&self, cx: &Context) -> bool {
-        cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
-    }
-
-    /// Requests a checkpoint at decree `at`. A primary copies it from another member, so that its own execution need not pause. Any other
-    /// replica saves the checkpoint itself.
-    pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
-        if self.copies_checkpoints(cx) {
-            // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for one.
-            if !self.exists() {
-                self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
-            }
-            self.schedule_copy(cx, at);
-        } else if self.current().0 < at {
-            self.pending = Some(PendingSave { at, requested: true });
-        }
-    }
-
-    fn schedule_copy(&mut self, cx: &Context, at: Decree) {
-        if self.copy_at.replace(at).is_none() {
-            self.first_copy_at = at;
-        }
-        self.query_at = Some(cx.now.max(self.copy_after));
     }
 
     /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary would block the whole set
@@ -544,52 +508,6 @@ impl Checkpointing {
         } else {
             self.copy_at = None;
             self.query_at = None;
-        }
-    }
-
-    /// Copies a wanted checkpoint from a peer in the background [XFER-9] [XFER-30].
-    pub(super) fn copy_wanted_checkpoint(
-        &mut self,
-        cx: &Context,
-        out: &mut Emitter,
-        from: SocketAddrV4,
-        log: &LogRange,
-    ) {
-        // A checkpoint for the oldest request is copied too. If requests arrive faster than the secondaries save, no checkpoint ever
-        // reaches the newest request.
-        let oldest = self.first_copy_at.max(self.current().0.next());
-        let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at.min(oldest));
-        // After a failure, wait, and then prefer another source.
-        let pauses = cx.now < self.copy_after || self.copy_source == Some(from);
-        if wanted && !pauses && self.copying.is_none() {
-            self.query_at = None;
-            self.copy_source = Some(from);
-            self.copying = Some(out.fetch_checkpoint(cx, from, log));
-        }
-    }
-
-    /// Handles the end of the transfer `fetch`. Returns the checkpoint if `fetch` is the running checkpoint copy and has succeeded.
-    pub(super) fn end_copy(
-        &mut self,
-        cx: &Context,
-        fetch: FetchId,
-        outcome: FetchOutcome,
-    ) -> Option<CheckpointInfo> {
-        self.copying.take_if(|copying| *copying == fetch)?;
-        // Clear the request even if the copy failed. The next vote schedules a retry, which waits until `copy_after`.
-        let wanted = self.copy_at.take();
-        if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
-            if let Some(at) = wanted.filter(|at| *at > decree && self.copies_checkpoints(cx)) {
-                self.schedule_copy(cx, at);
-            }
-            self.copy_failures = 0;
-            self.copy_source = None;
-            Some(CheckpointInfo { decree, size })
-        } else {
-            let pause = cx.settings.checkpoint_query_interval * (1 << self.copy_failures.min(6));
-            self.copy_after = cx.now + pause.min(COPY_PAUSE);
-            self.copy_failures = self.copy_failures.saturating_add(1);
-            None
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::engine::Prng;
+use crate::engine::{Founding, Prng};
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
 use crate::wire::{Header, Join, LogRange, Statement, StatusResponse};
 
