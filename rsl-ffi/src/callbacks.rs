@@ -224,9 +224,9 @@ impl StateMachine for Machine {
         self.leave_cancelled_restore();
         // Discard the position if the application failed or was released during the call. A wrong position is dangerous, because the
         // library may delete the log up to it.
-        match position.filter(|_| answers()) {
-            Some(position) => Ok(Some(position)),
-            None => Err(io::Error::other("the application has failed or is gone")),
+        match position {
+            Some(position) if answers() => Ok(Some(position)),
+            _ => Err(io::Error::other("the application has failed or is gone")),
         }
     }
 

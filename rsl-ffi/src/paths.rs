@@ -72,7 +72,9 @@ fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
     if bytes.contains(&b'\\') {
         let existing = Path::new(OsStr::from_bytes(bytes)).ancestors().find(|part| part.exists());
         let rest = converted.iter_mut().skip(existing.map_or(0, |part| part.as_os_str().len()));
-        rest.filter(|byte| **byte == b'\\').for_each(|byte| *byte = b'/');
+        for byte in rest.filter(|byte| **byte == b'\\') {
+            *byte = b'/';
+        }
     }
     Ok(OsString::from_vec(converted).into())
 }

@@ -78,8 +78,8 @@ pub fn ask_member(
     (send, receive): (Duration, Duration),
     canceller: &LearnCanceller,
 ) -> io::Result<(Answer, Box<dyn Read>)> {
-    let (bytes, timeouts) =
-        (request.encode().map_err(io::Error::other)?, LearnTimeouts { connect: send, send, receive });
+    let bytes = request.encode().map_err(io::Error::other)?;
+    let timeouts = LearnTimeouts { connect: send, send, receive };
     answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
 }
 

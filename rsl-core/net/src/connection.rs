@@ -199,7 +199,9 @@ impl Connection {
     /// Raises the size limit of packets.
     pub(super) fn raise_limit(&mut self, limit: u64) {
         self.decoder.raise_limit(limit);
-        self.lane.iter_mut().for_each(|lane| lane.raise_limit(limit));
+        if let Some(lane) = &mut self.lane {
+            lane.raise_limit(limit);
+        }
     }
 
     /// The socket options: no delay, keep-alive, linger.
@@ -226,7 +228,8 @@ impl Connection {
                 return Ok(false);
             }
             // Bytes may have arrived together with the end of the handshake.
-            (self.readable, self.writable) = (true, true);
+            self.readable = true;
+            self.writable = true;
         }
         self.connecting = false;
         Ok(true)

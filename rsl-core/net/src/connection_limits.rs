@@ -154,7 +154,8 @@ pub(super) fn judge(
     for held in held.iter().filter(|held| !is_peer(held.from)) {
         *non_members.entry(held.from).or_default() += 1;
     }
-    let (own, all) = (non_members[&ip], non_members.values().sum::<usize>());
+    let own = non_members[&ip];
+    let all = non_members.values().sum::<usize>();
     if !full && !scarce && own < MAX_PER_ADDRESS && all < MAX_NON_MEMBERS {
         return AcceptDecision::Accept;
     }

@@ -124,13 +124,15 @@ impl Reception {
         stats: &mut NetStats,
         events: &mut Vec<NetEvent>,
     ) -> Result<Arrived, Closed> {
-        let (origin, checks_members, notes) = (connection.origin(), tls.checks_members(), &mut self.notes);
+        let origin = connection.origin();
+        let checks_members = tls.checks_members();
+        let notes = &mut self.notes;
         let mut sink =
             Sink { now, origin, events, stats, peers, notes, checks_members, arrived: Arrived::default() };
         let count = connection.receive(&mut self.buffer, |payload, tls| sink.deliver(payload, tls))?;
         sink.stats.bytes_received += count as u64;
         connection.member = sink.arrived.member.or(connection.member);
-        let since = connection.partial_since.filter(|_| !sink.arrived.has_packet).unwrap_or(now);
+        let since = if sink.arrived.has_packet { now } else { connection.partial_since.unwrap_or(now) };
         connection.partial_since = (connection.buffered() > 0).then_some(since);
         if count > 0 && now.since(since) >= LONG {
             self.moving.extend(connection.member);
@@ -155,7 +157,8 @@ struct Sink<'a> {
 impl Sink<'_> {
     /// Decodes and delivers a payload. Returns an error if a member uses the certificate of another member.
     fn deliver(&mut self, payload: &Bytes, tls: Option<&Session>) -> Result<(), Closed> {
-        let (from, stats) = (self.origin, &mut *self.stats);
+        let from = self.origin;
+        let stats = &mut *self.stats;
         stats.packets_received += 1;
         self.arrived.has_packet = true;
         let size = (PACKET_HEADER_SIZE + payload.len()) as u64;
@@ -174,7 +177,8 @@ impl Sink<'_> {
                 return Ok(());
             }
         };
-        let (member, kind) = (message.header().member, message.kind());
+        let member = message.header().member;
+        let kind = message.kind();
         // Messages without a member id skip the certificate check, because anonymous queries are harmless.
         if self.checks_members && !member.is_empty() && tls.is_some_and(|tls| !tls.names(member)) {
             return Err(Closed::Tls(not_named(member)));
@@ -214,7 +218,9 @@ impl Sink<'_> {
     /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the peer's current address on
     /// success [HARD-104].
     fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
-        let (header, source, in_use) = (message.header(), *self.origin.address.ip(), self.peers[place].ip());
+        let header = message.header();
+        let source = *self.origin.address.ip();
+        let in_use = self.peers[place].ip();
         let host = self.peers.host(place);
         if source == in_use {
             host.has_answered |= self.origin.direction == Direction::Outbound;
@@ -227,7 +233,8 @@ impl Sink<'_> {
             }
             host.calls_from = Some(source);
         }
-        (self.arrived.is_member, self.arrived.member) = (true, Some(header.member));
+        self.arrived.is_member = true;
+        self.arrived.member = Some(header.member);
         if message.traits().is_from_member && header.configuration == self.notes.configuration {
             self.peers.at(place).heard();
         }

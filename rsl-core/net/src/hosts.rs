@@ -42,7 +42,8 @@ impl PacketService {
         let Some(place) = self.peers.place(member) else { return };
         let peer = &self.peers[place];
         let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
-        let greeting = self.greeting.as_ref().filter(|_| has_several && !peer.connected && peer.unsent == 0);
+        let greeting =
+            if has_several && !peer.connected && peer.unsent == 0 { self.greeting.as_ref() } else { None };
         if let Some(message) = greeting.map(|greeting| greeting.message.clone()) {
             // This cannot fail, because the same greeting was encoded successfully before.
             let _ = self.send(now, Destination::Peer(member), &message);

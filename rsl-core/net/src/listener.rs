@@ -35,7 +35,8 @@ pub(crate) struct Listener {
 impl Listener {
     /// Wraps `socket` in a `Listener` whose first call of `accept` is due at once.
     pub(crate) fn new(socket: std::net::TcpListener) -> Listener {
-        let (socket, accept_at) = (TcpListener::from_std(socket), Some(Instant::default()));
+        let socket = TcpListener::from_std(socket);
+        let accept_at = Some(Instant::default());
         Listener {
             _not_inherited: NotInherited::new(&socket),
             socket,

@@ -108,7 +108,8 @@ impl PacketService {
                         connected.push(address);
                     }
                     Ok(false) => {
-                        (connection.readable, connection.writable) = (false, false);
+                        connection.readable = false;
+                        connection.writable = false;
                         continue;
                     }
                     Err(error) => {
@@ -136,7 +137,9 @@ impl PacketService {
                 }
             }
         }
-        connected.into_iter().for_each(|address| self.greet(now, address));
+        for address in connected {
+            self.greet(now, address);
+        }
     }
 
     /// Queues the `Greeting` as the first packet of a new connection, because the peer checks that message before it accepts others. It is
@@ -217,7 +220,9 @@ impl PacketService {
             if self.greeting.is_some() && !connection.connecting {
                 for packet in outbound.queue.clear() {
                     self.stats.packets_aborted += 1;
-                    self.peers.owner(packet.owner).into_iter().for_each(|peer| peer.finished(now));
+                    if let Some(peer) = self.peers.owner(packet.owner) {
+                        peer.finished(now);
+                    }
                 }
                 self.outbound
                     .reset

@@ -122,7 +122,8 @@ impl Peer {
     /// Sets the peer's resolved address, and returns whether the address has changed. A change resets the peer's counters and health
     /// [PROTO-158].
     pub(super) fn resolved(&mut self, key: PeerKey, address: SocketAddrV4, learn_port: u16) -> bool {
-        let (ip, port) = (*address.ip(), address.port());
+        let ip = *address.ip();
+        let port = address.port();
         if (self.ip, self.port, self.learn_port) == (ip, port, learn_port) {
             return false;
         }

@@ -92,7 +92,8 @@ impl Peers {
 
     /// The indexes of the peers whose packets go to this address.
     pub(super) fn with_address(&self, address: SocketAddrV4) -> impl Iterator<Item = usize> {
-        let (ip, port) = (*address.ip(), address.port());
+        let ip = *address.ip();
+        let port = address.port();
         self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)
     }
 

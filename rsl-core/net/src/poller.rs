@@ -68,12 +68,13 @@ impl Poller {
             Some(place) => (None, place.registry().try_clone()?, Wakes::Client(place.clone())),
             None => {
                 let poll = Poll::new()?;
-                let (registry, waker) =
-                    (poll.registry().try_clone()?, mio::Waker::new(poll.registry(), Token(0))?);
+                let registry = poll.registry().try_clone()?;
+                let waker = mio::Waker::new(poll.registry(), Token(0))?;
                 (Some(poll), registry, Wakes::Poll(Arc::new(waker)))
             }
         };
-        let (first_token, waker) = (place.map_or(0, Place::first_token), Waker(wakes));
+        let first_token = place.map_or(0, Place::first_token);
+        let waker = Waker(wakes);
         Ok(Poller {
             poll,
             events: None,

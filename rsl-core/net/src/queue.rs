@@ -147,14 +147,16 @@ impl SendQueue {
     /// Returns whether the queue has room for another pipelined log entry. The queue may hold twice the default pipelining `Window`, so
     /// that other messages fit too. The first packet does not count towards the byte limit.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
-        let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
+        let window = Window::default();
+        let first = self.packets.front().map_or(0, |first| first.frame.len());
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
     }
 
     /// The buffers of the first packet.
     pub(super) fn first(&self) -> [IoSlice<'_>; 2] {
         let Some(packet) = self.packets.front() else { return [IoSlice::new(&[]), IoSlice::new(&[])] };
-        let (header, message) = (&packet.frame.header[..], &packet.frame.message[..]);
+        let header = &packet.frame.header[..];
+        let message = &packet.frame.message[..];
         let in_header = self.written.min(header.len());
         [IoSlice::new(&header[in_header..]), IoSlice::new(&message[self.written - in_header..])]
     }
@@ -183,7 +185,9 @@ impl SendQueue {
         if !std::mem::take(&mut self.has_advanced) {
             return false;
         }
-        self.packets.iter_mut().for_each(|packet| packet.deadline = packet.deadline.max(now + timeout));
+        for packet in &mut self.packets {
+            packet.deadline = packet.deadline.max(now + timeout);
+        }
         let first = self.packets.front_mut().filter(|first| first.reached > 0);
         first.is_some_and(|first| now.since(*first.begun_at.get_or_insert(now)) >= LONG)
     }

@@ -179,7 +179,9 @@ impl PacketService {
         let old = self.peers[place].address();
         if self.peers.resolve(place, address, learn_port) {
             tracing::info!(peer = %member, address = %crate::address::real(address), "the address of a peer was resolved");
-            old.into_iter().for_each(|old| self.forget_if_unused(old));
+            if let Some(old) = old {
+                self.forget_if_unused(old);
+            }
         }
     }
 
@@ -219,7 +221,9 @@ impl PacketService {
         self.settings.packet_limit = self.settings.packet_limit.max(limit);
         let inbound = self.inbound.iter_mut().map(|(_, inbound)| &mut inbound.connection);
         let outbound = self.outbound.iter_mut().filter_map(|(_, outbound)| outbound.connection.as_mut());
-        inbound.chain(outbound).for_each(|connection| connection.raise_limit(limit));
+        for connection in inbound.chain(outbound) {
+            connection.raise_limit(limit);
+        }
     }
 
     /// The connections to the peers, in the order of the configuration.

@@ -144,7 +144,9 @@ pub(super) fn listen(
     retry: BindRetry,
     stop: &AtomicBool,
 ) -> io::Result<TcpListener> {
-    let (mut attempt, started, mut said) = (1, std::time::Instant::now(), LogLimit::default());
+    let mut attempt = 1;
+    let started = std::time::Instant::now();
+    let mut said = LogLimit::default();
     loop {
         match try_listen(address, service) {
             Ok(listener) => return Ok(listener),
@@ -188,7 +190,8 @@ fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener
 /// Starts a connection from `local` (any port) to `remote`. It is complete when the socket becomes writable [WIRE-3]
 /// [PROTO-39] [HARD-20].
 pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpStream> {
-    let (local, remote) = (real(SocketAddrV4::new(local, 0)), real(remote));
+    let local = real(SocketAddrV4::new(local, 0));
+    let remote = real(remote);
     let socket = Socket::new(Domain::for_address(remote), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     socket.set_nonblocking(true)?;
@@ -206,7 +209,8 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
 /// Selects the source address for a connection to `remote`, or returns `None` to let the system choose. `listed` holds the addresses of
 /// this replica's host name. Peers accept only these source addresses, even if the replica listens on all addresses.
 pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
-    let (first, remote) = (real_ip(*listed.first()?), real(remote));
+    let first = real_ip(*listed.first()?);
+    let remote = real(remote);
     let any: IpAddr =
         if first.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     // Connecting a UDP socket sends no packet, but reveals which source address the system would use.

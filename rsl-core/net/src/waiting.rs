@@ -7,7 +7,6 @@ use std::time::Duration;
 use mio::Token;
 use mio::event::Event;
 
-use super::lane::Attached;
 use super::poller::TOKENS;
 use super::service::PacketService;
 use crate::types::Instant;
@@ -48,7 +47,9 @@ impl PacketService {
             || self.deadline().is_some_and(|deadline| deadline <= now)
             || now.since(self.agenda.looked_at) >= LONGEST_SKIP;
         if is_due {
-            (self.agenda.unfinished, self.agenda.has_news, self.agenda.looked_at) = (false, false, now);
+            self.agenda.unfinished = false;
+            self.agenda.has_news = false;
+            self.agenda.looked_at = now;
         }
         is_due
     }
@@ -77,7 +78,8 @@ impl PacketService {
             note(inbound.deadline(self.settings.send_timeout));
         }
         note(self.inbound.report_deadline());
-        (self.agenda.timer, self.agenda.has_packets) = (deadline, false);
+        self.agenda.timer = deadline;
+        self.agenda.has_packets = false;
     }
 
     /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit). The
@@ -88,7 +90,9 @@ impl PacketService {
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = if self.agenda.unfinished { Some(Duration::ZERO) } else { timeout };
         if let Some(events) = self.poller.wait(timeout)? {
-            events.iter().for_each(|event| self.ready(event));
+            for event in events.iter() {
+                self.ready(event);
+            }
             self.poller.handled(events);
         }
         Ok(())
@@ -114,9 +118,8 @@ impl PacketService {
     /// Notes that the lane with this token is ready. The next [`turn`](Self::turn) handles it.
     pub fn lane_ready(&mut self, token: Token) {
         self.agenda.has_news = true;
-        self.connection(token.0 - 1)
-            .and_then(|connection| connection.lane.as_mut())
-            .into_iter()
-            .for_each(Attached::notified);
+        if let Some(lane) = self.connection(token.0 - 1).and_then(|connection| connection.lane.as_mut()) {
+            lane.notified();
+        }
     }
 }

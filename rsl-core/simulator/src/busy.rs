@@ -11,14 +11,17 @@ use rsl_core_protocol::types::RareBranch;
 /// down, and a run has fewer than two elections on average [HARD-323].
 #[test]
 fn a_busy_primary_stays_in_office() {
-    let (mut runs, mut promotions) = (0, 0);
+    let mut runs = 0;
+    let mut promotions = 0;
     for seed in 0..20 {
         let mut plan = Plan::new(seed, Profile::Ci);
         if plan.initial < 3 || plan.initial != plan.versions.len() || plan.bootstrap {
             continue;
         }
         plan.weather = Weather::FAIR;
-        (plan.frail, plan.liar, plan.durations) = (Vec::new(), None, Durations::default());
+        plan.frail = Vec::new();
+        plan.liar = None;
+        plan.durations = Durations::default();
         // The delay must exceed a sync, as in any real set, because only punctual heartbeats keep the others from starting an election.
         plan.settings.election_delay = plan.settings.election_delay.max(Duration::from_secs(4));
         plan.settings.vote_max_outstanding_interval = Duration::from_secs(480);
@@ -48,9 +51,13 @@ fn a_slow_link_keeps_its_connection() {
             continue;
         }
         let delay = plan.settings.election_delay;
-        (plan.weather, plan.frail, plan.liar) = (Weather::FAIR, Vec::new(), None);
-        (plan.long_packet_takes, plan.long_requests) = (delay * 6, false);
-        (plan.faults, plan.safety) = (vec![(delay * 4, Fault::LongRequest)], delay * 12);
+        plan.weather = Weather::FAIR;
+        plan.frail = Vec::new();
+        plan.liar = None;
+        plan.long_packet_takes = delay * 6;
+        plan.long_requests = false;
+        plan.faults = vec![(delay * 4, Fault::LongRequest)];
+        plan.safety = delay * 12;
         let result = World::new(&plan, Trace::new(None)).run();
         assert_eq!((result, RareBranch::Redialed.take_count()), (Ok(()), 0), "seed {seed}");
         runs += u32::from(RareBranch::LongMessage.take_count() > 0);

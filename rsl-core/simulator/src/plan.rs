@@ -206,7 +206,7 @@ impl Plan {
         let joiners = if reconfigures { rng.index(4) } else { 0 };
         let members = initial + joiners;
         let lowest = if reconfigures || bootstrap { ProtocolVersion::V4 } else { ProtocolVersion::V1 };
-        let mut dice_for_window = Some(Rng::new(seed, 8)).filter(|_| mixture.is_none());
+        let mut dice_for_window = mixture.is_none().then_some(Rng::new(seed, 8));
         dice_for_window = dice_for_window
             .and_then(|mut dice| (pipelines || is_recommended || dice.chance(300)).then_some(dice));
         // Several votes in flight need version 6.
@@ -319,7 +319,8 @@ impl Plan {
         let delay = self.settings.election_delay;
         let mut at = delay;
         while at + delay * 2 < self.safety {
-            let (node, lasts) = (rng.index(self.initial), rng.between(delay, delay * 2));
+            let node = rng.index(self.initial);
+            let lasts = rng.between(delay, delay * 2);
             let isolate = Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts };
             self.faults.extend([(at, isolate), (at + rng.between(delay, lasts), Fault::SaveState)]);
             self.faults.extend(reconfigures.then(|| (at + rng.between(delay, lasts), Fault::Reconfigure)));
@@ -366,11 +367,12 @@ struct Mixture {
 impl Mixture {
     /// Consecutive seeds enumerate all mixtures: the splits of three members in all versions, then the splits of five.
     fn of(seed: u64) -> Mixture {
-        let (index, round) = (seed % 240, seed / 240);
+        let index = seed % 240;
+        let round = seed / 240;
         let (members, index) = if index < 48 { (3, index) } else { (5, index - 48) };
         let splits = 1 << members;
         let version = ProtocolVersion::ALL[usize::try_from(index / splits).unwrap_or(0)];
-        Mixture { members, models: index % splits, version, uniform: round % 2 == 0 }
+        Mixture { members, models: index % splits, version, uniform: round.is_multiple_of(2) }
     }
 
     /// Whether a node is legacy. Nodes that join later repeat the pattern of the first members.

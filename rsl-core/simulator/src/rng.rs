@@ -38,7 +38,8 @@ impl Rng {
     /// A duration in `low..high`, in microseconds.
     pub(super) fn between(&mut self, low: Duration, high: Duration) -> Duration {
         let micros = |d: Duration| u64::try_from(d.as_micros()).unwrap_or(u64::MAX);
-        let (low, high) = (micros(low), micros(high));
+        let low = micros(low);
+        let high = micros(high);
         Duration::from_micros(low + self.below(high.saturating_sub(low)))
     }
 

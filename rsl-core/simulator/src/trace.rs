@@ -34,7 +34,9 @@ impl<'a> Trace<'a> {
     /// Adds details to the log. They do not change the hash.
     pub(super) fn explain(&mut self, lines: impl FnOnce() -> Vec<String>) {
         if let Some(print) = &mut self.print {
-            lines().iter().for_each(|line| print(&format!("{:12} {line}", "")));
+            for line in lines() {
+                print(&format!("{:12} {line}", ""));
+            }
         }
     }
 

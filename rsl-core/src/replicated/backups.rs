@@ -41,12 +41,14 @@ impl<A: Replicable> Replicated<A> {
         };
         // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs `watch_checkpoint`.
         let (_caller, waits) = mpsc::channel();
-        let (replica, (fails, mut failure)) = (self.0.replica.clone(), oneshot::channel());
+        let replica = self.0.replica.clone();
+        let (fails, mut failure) = oneshot::channel();
         let watch = move || watch_checkpoint(&replica, decree, &waits).map(|why| fails.send(why));
         if let Err(error) = std::thread::Builder::new().name("rsl call".to_owned()).spawn(watch) {
             tracing::error!(%error, "no thread to watch the copy of a checkpoint");
         }
-        let (mut saved, mut is_watched) = (pin!(self.0.machine.checkpoint_of(decree, term)), true);
+        let mut saved = pin!(self.0.machine.checkpoint_of(decree, term));
+        let mut is_watched = true;
         let outcome = poll_fn(|context| {
             if let Poll::Ready(path) = saved.as_mut().poll(context) {
                 return Poll::Ready(Ok(path));

@@ -53,8 +53,9 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
         self,
         mut apply: impl FnMut(&[u8], Position) -> Result<Answer, E>,
     ) -> Result<Notes, E> {
-        let (time, version, _outer) =
-            (self.untyped.time().system(), self.untyped.version(), Outer(APPLYING.get()));
+        let time = self.untyped.time().system();
+        let version = self.untyped.version();
+        let _outer = Outer(APPLYING.get());
         self.untyped.run(|command, position| {
             APPLYING.set(Some(Applying { position, time, version }));
             apply(command, position).map(Typed)

@@ -64,7 +64,8 @@ impl Budget {
 
     /// The bytes that a call has to reserve for commands of these lengths.
     fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<u64, WriteError> {
-        let (mut size, most) = (0, self.largest_call());
+        let mut size = 0;
+        let most = self.largest_call();
         for length in lengths {
             let length = length.map_err(WriteError::Invalid)?;
             if length > self.longest_command {

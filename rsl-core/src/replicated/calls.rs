@@ -65,12 +65,18 @@ impl<T: Send + 'static> Calls<T> {
 
     fn sweep_at(self: &Arc<Self>, at: Instant) -> Timer {
         let calls = Arc::downgrade(self);
-        Timer::start(at, move || calls.upgrade().into_iter().for_each(|calls| calls.sweep()))
+        Timer::start(at, move || {
+            if let Some(calls) = calls.upgrade() {
+                calls.sweep();
+            }
+        })
     }
 
     /// Wakes the callers whose deadline has passed.
     fn sweep(self: &Arc<Self>) {
-        let (mut table, now, mut callers) = (self.0.lock(), Instant::now(), Vec::new());
+        let mut table = self.0.lock();
+        let now = Instant::now();
+        let mut callers = Vec::new();
         let mut next: Option<Instant> = None;
         for (_, call) in &mut table.calls {
             let Call::Waiting(caller, limit) = call else { continue };
@@ -85,7 +91,9 @@ impl<T: Send + 'static> Calls<T> {
         }
         table.timer = next.map(|next| self.sweep_at(next.max(now + SWEEP)));
         drop(table);
-        callers.into_iter().for_each(Waker::wake);
+        for caller in callers {
+            caller.wake();
+        }
     }
 }
 
@@ -125,7 +133,9 @@ impl<T> Calls<T> {
             }
         }
         drop(table);
-        callers.into_iter().for_each(Waker::wake);
+        for caller in callers {
+            caller.wake();
+        }
     }
 
     /// Completes each pending call with the result of `answer`.
@@ -203,7 +213,8 @@ impl<T> Future for AnswerFuture<'_, T> {
 /// Awaits `future`. Returns `None` if the deadline `until` passes first.
 pub(super) async fn before<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
     let (ring, mut rung) = oneshot::channel::<()>();
-    let (_timer, mut future) = (Timer::start(until, move || drop(ring)), std::pin::pin!(future));
+    let _timer = Timer::start(until, move || drop(ring));
+    let mut future = std::pin::pin!(future);
     let either = |context: &mut Context<'_>| match future.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(Some(result)),
         Poll::Pending => Pin::new(&mut rung).poll(context).map(|_| None),

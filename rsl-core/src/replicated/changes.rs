@@ -119,11 +119,13 @@ impl<A: Replicable> Replicated<A> {
         given: Vec<Member>,
         silence: Duration,
     ) -> Result<(), ChangeError> {
-        let (replica, asked) = (self.0.replica.clone(), Instant::now());
+        let replica = self.0.replica.clone();
+        let asked = Instant::now();
         let is_forced = !replica.shared().config.check_changes;
         let submit = move || loop {
             let (sender, ended) = mpsc::channel(2);
-            let (given, watch) = (given.clone(), Box::new(watcher(sender, silence / 100)));
+            let given = given.clone();
+            let watch = Box::new(watcher(sender, silence / 100));
             let cookie = Box::new(move |members: &MemberSet| with_clients(members, &given).cookie);
             let wish = Wish {
                 edit: edit.clone(),
@@ -172,7 +174,9 @@ impl<A: Replicable> Replicated<A> {
             for node in
                 self.members().into_iter().map(|member| member.node).filter(|node| behind.contains(&node.id))
             {
-                let (replica, id, port) = (self.0.replica.clone(), node.id, node.effective_learn_port());
+                let replica = self.0.replica.clone();
+                let id = node.id;
+                let port = node.effective_learn_port();
                 if blocking(move || replica.gets_answer(&node)).await.unwrap_or(false) {
                     silent.remove(&id);
                 } else if silent.entry(id).or_insert_with(Instant::now).elapsed() >= silence {

@@ -67,7 +67,8 @@ impl Freshness {
 
     pub(super) fn end(&self) {
         let known = &mut *self.known.lock();
-        (known.reader, known.timer) = (None, None);
+        known.reader = None;
+        known.timer = None;
     }
 
     /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is how many times the state had been loaded
@@ -83,7 +84,8 @@ impl Freshness {
     /// If the state was confirmed as up to date within the last `age`, returns how many times it had been loaded by then (`Progress::run`).
     /// Otherwise returns `None`.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
-        let (mut known, now) = (self.known.lock(), Instant::now());
+        let mut known = self.known.lock();
+        let now = Instant::now();
         let run = known.current.filter(|(_, at)| now.duration_since(*at) <= age).map(|(run, _)| run);
         let before = known.wanted_interval();
         if known.wanted.is_none_or(|(smallest, at)| age <= smallest || now.duration_since(at) > WANTED_FOR) {
@@ -112,7 +114,8 @@ impl Freshness {
         // Stop the periodic reads if the replica has stopped. It may have stopped even before the first tick.
         known.reader.take_if(|reader| reader.progress.borrow().has_ended);
         let Some(reader) = known.reader.clone() else { return };
-        let (interval, is_cut_off) = (known.interval(&reader), known.is_overdue(&reader));
+        let interval = known.interval(&reader);
+        let is_cut_off = known.is_overdue(&reader);
         self.is_cut_off.store(is_cut_off, Ordering::SeqCst);
         self.schedule(&mut known, Instant::now() + interval);
         drop(known);
@@ -129,7 +132,8 @@ impl Freshness {
         } else if Arc::strong_count(&reader.open) > READS_PER_AGE as usize {
             return;
         }
-        let (own, open) = (Arc::clone(self), Arc::clone(&reader.open));
+        let own = Arc::clone(self);
+        let open = Arc::clone(&reader.open);
         // A refusal is ignored, because the next periodic read is already scheduled.
         let _ = reader.replica.when_current(reader.read_timeout, move |answer| {
             drop(open);

@@ -95,7 +95,8 @@ impl<A: Replicable> Drop for Inner<A> {
 /// Returns the members of `set`, each with the client address that it has announced. An announced address overrides the stored address,
 /// which may be stale after a restore from a backup.
 fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
-    let (mut members, shared) = (members_of(set), replica.shared());
+    let mut members = members_of(set);
+    let shared = replica.shared();
     let addresses = shared.client_addresses.lock();
     for member in &mut members {
         if let Some(address) = addresses.get(&member.id()) {
@@ -540,7 +541,8 @@ impl<A: Replicable> Replicated<A> {
     /// The member does not apply the rest of its backlog, and a running `save` or `load` gets an I/O error. The member does wait for a
     /// running `apply`, store transaction or digest to finish.
     pub async fn shutdown(&self) {
-        let (replica, machine) = (self.0.replica.clone(), Arc::clone(&self.0.machine));
+        let replica = self.0.replica.clone();
+        let machine = Arc::clone(&self.0.machine);
         let mut shutdown = Shutdown::new(replica.node().id, self.has_other_voters());
         let ended = blocking(move || {
             machine.close();

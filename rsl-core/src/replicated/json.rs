@@ -77,7 +77,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     // A field also appears to be lost if the type deserializes it but never serializes it. To detect this case, replace the field's value
     // with one that is invalid for every Rust type, and decode again. Decoding fails only if the type reads the field.
     let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
-    let (mut spoiled, mut name) = (Vec::new(), None);
+    let mut spoiled = Vec::new();
+    let mut name = None;
     for (piece, text) in pieces(bytes) {
         spoiled.extend_from_slice(piece);
         let Some(text) = text.filter(|text| lost.contains(&key(text))) else { continue };
@@ -96,8 +97,12 @@ pub fn check_whole<C: Codec, Value: Serialize>(
 /// key or only its value has changed.
 fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
     let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
-    written.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() -= 1);
-    kept.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() += 1);
+    for scalar in written {
+        *surplus.entry(*scalar).or_default() -= 1;
+    }
+    for scalar in kept {
+        *surplus.entry(*scalar).or_default() += 1;
+    }
     let (new_keys, new_values): (HashSet<u64>, HashSet<u64>) =
         surplus.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar).unzip();
     let gone = surplus.into_iter().filter(|(_, count)| *count < 0).map(|(scalar, _)| scalar);

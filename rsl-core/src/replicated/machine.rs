@@ -163,12 +163,14 @@ impl<A: Replicable> Machine<A> {
             return;
         }
         // If there is only one caller, wake it directly, because waking the helper task would take just as long.
-        let unsent = match self.ends_calls.as_ref().filter(|_| answers.len() > 1) {
+        let unsent = match self.ends_calls.as_ref() {
             // Sending fails if the async runtime has ended. This thread then completes the calls itself.
-            Some(ends_calls) => ends_calls.send(answers).err().map(|unsent| unsent.0),
-            None => Some(answers),
+            Some(ends_calls) if answers.len() > 1 => ends_calls.send(answers).err().map(|unsent| unsent.0),
+            _ => Some(answers),
         };
-        unsent.into_iter().for_each(|answers| self.calls.end(answers));
+        if let Some(answers) = unsent {
+            self.calls.end(answers);
+        }
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
@@ -182,7 +184,9 @@ impl<A: Replicable> Machine<A> {
 
     fn notify_status(&self, is_primary: bool) {
         if is_primary {
-            self.alarm.iter().for_each(|alarm| alarm.wake());
+            if let Some(alarm) = &self.alarm {
+                alarm.wake();
+            }
             // Wake the loop, because the node may have postponed work until this member accepts requests.
             if let Some(replica) = self.replica.get() {
                 replica.shared().mailbox.wake();
@@ -201,7 +205,9 @@ impl<A: Replicable> Machine<A> {
     }
 
     fn fail(&self, error: &dyn std::error::Error) {
-        self.replica.get().into_iter().for_each(|replica| replica.fail(error.to_string()));
+        if let Some(replica) = self.replica.get() {
+            replica.fail(error.to_string());
+        }
     }
 }
 
@@ -215,7 +221,9 @@ impl<A: Replicable> CoreHost for Machine<A> {
     }
 
     fn set_alarm(&self, alarm: Alarm) {
-        self.alarm.iter().for_each(|timer| timer.set(alarm));
+        if let Some(timer) = &self.alarm {
+            timer.set(alarm);
+        }
     }
 
     fn service(&self) -> Arc<ServiceState> {
@@ -239,7 +247,9 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
             Done::Applied(answer) | Done::Repeated(Ok(answer)) => Ok(Reply::Answer(answer.0)),
             Done::Repeated(Err(why)) => Err(WriteError::unanswered(why)),
             Done::Checkpoint => {
-                machine.replica.get().into_iter().for_each(|replica| replica.want_checkpoint(self.decree));
+                if let Some(replica) = machine.replica.get() {
+                    replica.want_checkpoint(self.decree);
+                }
                 Ok(Reply::Checkpoint(self.decree, machine.core.term()))
             }
             Done::Skipped => Err(WriteError::Invalid(io::Error::other("an operator has had it skipped"))),
@@ -313,7 +323,9 @@ impl<A: Replicable> node::Host for Machine<A> {
         });
         let _closed = self.turnstile.close();
         let loaded = self.core.load(saved, run, self);
-        if let Some(error) = loaded.as_ref().err().filter(|_| !self.service().is_abandoned()) {
+        if let Some(error) = loaded.as_ref().err()
+            && !self.service().is_abandoned()
+        {
             tracing::error!(%error, "the application cannot load its state");
             if self.core.failed_load_is_fatal(error, has_checkpoint) {
                 self.fail(error);
@@ -324,7 +336,10 @@ impl<A: Replicable> node::Host for Machine<A> {
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());
-        self.change_progress(|progress| (progress.run, progress.applied) = (run, applied));
+        self.change_progress(|progress| {
+            progress.run = run;
+            progress.applied = applied;
+        });
         self.leader_may_differ();
         loaded.is_ok()
     }
@@ -406,8 +421,13 @@ impl<A: Replicable> ReplicaHost for Machine<A> {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.numbered_slots.close();
         self.freshness.end();
-        self.alarm.iter().for_each(|alarm| alarm.end());
-        self.change_progress(|progress| (progress.is_leader, progress.has_ended) = (false, true));
+        if let Some(alarm) = &self.alarm {
+            alarm.end();
+        }
+        self.change_progress(|progress| {
+            progress.is_leader = false;
+            progress.has_ended = true;
+        });
         self.leader_may_differ();
         self.end_term();
     }

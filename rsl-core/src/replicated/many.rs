@@ -1,6 +1,5 @@
 //! Many writes in one call.
 
-use super::calls::AnswerFuture;
 use super::handle::answer_of;
 use super::machine::cookie_of;
 use super::{Replicable, Replicated, WriteError};
@@ -27,7 +26,9 @@ impl<A: Replicable> Replicated<A> {
         if let Err(refused) =
             self.0.machine.check_open().and_then(|()| self.0.replica.replicate_all(requests))
         {
-            calls.into_iter().for_each(AnswerFuture::withdraw);
+            for call in calls {
+                call.withdraw();
+            }
             return Err(self.refusal(refused));
         }
         // Await the last call first, so that the caller is woken only once.

@@ -80,7 +80,8 @@ impl Named {
     /// # Errors
     /// When the parent directory of the store or of the data directory is missing, for example because a volume is not mounted yet.
     pub fn make_store(&self) -> Result<PathBuf, String> {
-        let (directory, id) = (self.directory()?, self.id()?);
+        let directory = self.directory()?;
+        let id = self.id()?;
         let store = self.text("store").map_or_else(|| directory.join(format!("{id}.store")), PathBuf::from);
         for path in [&directory, &store] {
             if let Err(error) = std::fs::create_dir(path)
@@ -98,7 +99,8 @@ impl Named {
 
     /// The first members of the set. Empty for a member that joins.
     fn members(&self) -> Result<Vec<Member>, String> {
-        let (id, client) = (self.id()?, self.text("client_address").unwrap_or_default());
+        let id = self.id()?;
+        let client = self.text("client_address").unwrap_or_default();
         let list = |text: &str| {
             let mut members = Member::list(text)?;
             let own = members.iter_mut().find(|member| member.id() == id);
@@ -114,7 +116,9 @@ impl Named {
     /// # Errors
     /// When a setting is missing or wrong.
     pub fn settings(&self) -> Result<Settings, String> {
-        let (directory, id, members) = (self.directory()?, self.id()?.to_string(), self.members()?);
+        let directory = self.directory()?;
+        let id = self.id()?.to_string();
+        let members = self.members()?;
         let settings = match (self.get("address", |address| Member::new(&id, address))?, members.is_empty()) {
             (None, false) => Settings::new(directory, &id, &members).map_err(|error| error.to_string())?,
             (Some(own), true) => Settings::joining(

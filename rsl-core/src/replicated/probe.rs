@@ -52,7 +52,8 @@ impl<A: Replicable> Replicated<A> {
 
     /// Saves the current state to memory. Returns `None` if no request has been applied yet.
     pub(crate) fn saved(&self) -> io::Result<Option<Saved>> {
-        let (core, mut bytes) = (&self.0.machine.core, Vec::new());
+        let core = &self.0.machine.core;
+        let mut bytes = Vec::new();
         if core.state().decree() == Decree::ZERO {
             return Ok(None);
         }
@@ -63,7 +64,8 @@ impl<A: Replicable> Replicated<A> {
 
     /// Ends the replica without a handover. The returned function tells whether the application still exists.
     pub(crate) async fn stop_at_once(self) -> impl Fn() -> bool {
-        let (replica, machine) = (self.0.replica.clone(), Arc::downgrade(&self.0.machine.exists));
+        let replica = self.0.replica.clone();
+        let machine = Arc::downgrade(&self.0.machine.exists);
         super::handle::blocking(move || replica.unload()).await.expect("a thread to end the replica");
         move || machine.strong_count() > 0
     }

@@ -75,7 +75,9 @@ impl<A: Application> Replicable for A {
 
     fn run_batch(&mut self, batch: Batch<'_, A::Command, A::Answer>) -> io::Result<()> {
         self.use_set_version(batch.version());
-        self.timed().into_iter().for_each(|timed| timed.advance(batch.time()));
+        if let Some(timed) = self.timed() {
+            timed.advance(batch.time());
+        }
         drop(batch.run(|command, _| Ok::<_, Infallible>(self.apply(command))));
         Ok(())
     }

@@ -140,7 +140,8 @@ impl<A: Replicable> Stream<A> {
     }
 
     fn take(&mut self, decree: Arc<AppliedDecree>) {
-        let (time, mut next) = (decree.time().system(), decree.next_position());
+        let time = decree.time().system();
+        let mut next = decree.next_position();
         for (position, command) in decree.commands(self.next) {
             if self.ready.len() == DECODED_AHEAD {
                 next = position;
@@ -148,7 +149,8 @@ impl<A: Replicable> Stream<A> {
             }
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
-        (self.next, self.taken) = (next, Some(decree));
+        self.next = next;
+        self.taken = Some(decree);
     }
 }
 

@@ -70,16 +70,16 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         until: Option<Instant>,
     ) -> Result<Bytes, WriteError> {
-        let (mut limit, mut pause) = (until, RETRY_PAUSES.0);
+        let mut limit = until;
+        let mut pause = RETRY_PAUSES.0;
         loop {
             let why = match self.try_request(kind, command)? {
                 Ok(request) => return Ok(request),
                 Err(why) => why,
             };
-            let (now, is_hopeless) = (
-                Instant::now(),
-                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false }),
-            );
+            let now = Instant::now();
+            let is_hopeless =
+                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false });
             let limit = *limit.get_or_insert(now + AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);

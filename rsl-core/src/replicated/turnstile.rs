@@ -54,7 +54,9 @@ impl Drop for Closed<'_> {
         }
         let (ticket, returned) = mpsc::channel();
         // Sending fails if the caller has abandoned its read.
-        waiting.into_iter().for_each(|read| drop(read.send(ticket.clone())));
+        for read in waiting {
+            drop(read.send(ticket.clone()));
+        }
         drop(ticket);
         let _ = returned.recv_timeout(OPEN);
     }

@@ -28,7 +28,8 @@ pub(super) struct Watchers {
 impl Watchers {
     pub(super) fn add(&self, source: &watch::Sender<Progress>) -> watch::Receiver<Progress> {
         let start = || {
-            let (shared, source) = (Arc::clone(&self.shared), source.clone());
+            let shared = Arc::clone(&self.shared);
+            let source = source.clone();
             let thread =
                 thread::Builder::new().name("rsl watch".to_owned()).spawn(move || shared.copy(&source));
             thread.inspect_err(|error| tracing::warn!(%error, "no thread for the watchers")).ok()
@@ -52,7 +53,9 @@ impl Watchers {
     /// Wakes the thread that forwards the member's progress to the watchers, because the progress has changed.
     pub(super) fn wake(&self) {
         if self.shared.is_watched.load(Ordering::SeqCst) {
-            self.thread.get().into_iter().flatten().for_each(Thread::unpark);
+            for thread in self.thread.get().into_iter().flatten() {
+                thread.unpark();
+            }
         }
     }
 }
@@ -60,7 +63,9 @@ impl Watchers {
 impl Drop for Watchers {
     fn drop(&mut self) {
         self.shared.is_closed.store(true, Ordering::SeqCst);
-        self.thread.get().into_iter().flatten().for_each(Thread::unpark);
+        for thread in self.thread.get().into_iter().flatten() {
+            thread.unpark();
+        }
     }
 }
 

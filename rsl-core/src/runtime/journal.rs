@@ -104,7 +104,9 @@ impl OpenJournal {
     }
 
     pub(super) fn dismiss(&self) {
-        self.writer.iter().for_each(|(workers, _)| workers.dismiss());
+        if let Some((workers, _)) = &self.writer {
+            workers.dismiss();
+        }
     }
 
     /// Whether the journal commits on a thread of its own.
@@ -153,7 +155,8 @@ impl OpenJournal {
     fn commit_round(&self) -> bool {
         let mut files = self.files.lock();
         let mut queue = self.queue.lock();
-        let (waiting, left) = (std::mem::take(&mut queue.waiting), std::mem::take(&mut queue.left));
+        let waiting = std::mem::take(&mut queue.waiting);
+        let left = std::mem::take(&mut queue.left);
         drop(queue);
         if waiting.is_empty() && left.is_empty() {
             return false;
@@ -172,13 +175,19 @@ impl OpenJournal {
         // Drop the reference to each log right after telling that log the result of the commit. The reference keeps the log's directory
         // locked, which would block an immediate restart of the log's replica.
         wake_together(|| {
-            waiting.into_iter().for_each(|(_, member)| member.committed(committed.as_ref().copied()))
+            for (_, member) in waiting {
+                member.committed(committed.as_ref().copied());
+            }
         });
         if let Err(error) = &committed {
             let members = std::mem::take(&mut self.queue.lock().members);
-            members.values().filter_map(Weak::upgrade).for_each(|member| member.failed(error));
+            for member in members.values().filter_map(Weak::upgrade) {
+                member.failed(error);
+            }
         }
-        if let Some(files) = files.as_mut().filter(|_| self.is_shared()) {
+        if let Some(files) = files.as_mut()
+            && self.is_shared()
+        {
             self.rotate(files);
         }
         true
@@ -190,8 +199,12 @@ impl OpenJournal {
         waiting: &[(JournalKey, Arc<dyn Journaled>)],
         left: Vec<JournalKey>,
     ) -> io::Result<()> {
-        waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
-        left.into_iter().for_each(|key| files.journal.leave(key));
+        for (key, member) in waiting {
+            member.add_to(&mut files.journal, *key);
+        }
+        for key in left {
+            files.journal.leave(key);
+        }
         files.journal.commit()?;
         // Rotate the journal file while the write still counts as in progress. Rotation may block the thread that runs the replica's event
         // loop, and a standby thread takes over a blocked loop only during a write.
@@ -217,7 +230,8 @@ impl StartJournal for OpenJournal {
     }
 
     fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark> {
-        let (since, directory) = (self.number.load(Ordering::Acquire), std::path::absolute(directory)?);
+        let since = self.number.load(Ordering::Acquire);
+        let directory = std::path::absolute(directory)?;
         Ok(JournalMark { key, since, journal: journal_path_from(&directory, &self.directory) })
     }
 }
@@ -230,11 +244,14 @@ struct OnWorker<'a> {
 
 impl Releaser for OnWorker<'_> {
     fn begin(&mut self, full: FullJournal) {
-        let ((sender, receiver), members) = (mpsc::channel(), self.journal.queue.lock().members.clone());
+        let (sender, receiver) = mpsc::channel();
+        let members = self.journal.queue.lock().members.clone();
         let release = move || match full.release() {
             Ok(spare) => drop(sender.send(spare)),
             Err((key, error)) => {
-                members.get(&key).and_then(Weak::upgrade).iter().for_each(|member| member.failed(&error))
+                if let Some(member) = members.get(&key).and_then(Weak::upgrade) {
+                    member.failed(&error);
+                }
             }
         };
         *self.releasing = self.journal.releasers.run(Box::new(release)).is_ok().then_some(receiver);

@@ -175,14 +175,18 @@ impl SharedResources {
             workers.dismiss();
         }
         self.event_loops.dismiss();
-        self.journals.lock().iter().for_each(|journal| journal.dismiss());
+        for journal in self.journals.lock().iter() {
+            journal.dismiss();
+        }
     }
 
     /// Releases the threads and the journals, once no replica is left.
     fn release(&self) {
         self.threads.close();
         self.dismiss();
-        std::mem::take(&mut *self.journals.lock()).into_iter().for_each(OpenJournal::close);
+        for journal in std::mem::take(&mut *self.journals.lock()) {
+            journal.close();
+        }
     }
 }
 

@@ -39,7 +39,10 @@ impl Value for Listen {
         }
         let address: Address =
             text.parse().or_else(|_| format!("{text}:0").parse()).map_err(|_| Bad::Form)?;
-        let ip = address.known_ip().filter(|_| address.learn_port.is_none()).ok_or(Bad::Form)?;
+        let ip = address.known_ip().ok_or(Bad::Form)?;
+        if address.learn_port.is_some() {
+            return Err(Bad::Form);
+        }
         Ok(Some(Listen(SocketAddr::new(ip, address.port))))
     }
 }

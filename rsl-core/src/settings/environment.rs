@@ -46,12 +46,15 @@ impl Setup {
     /// the program turns TLS on itself, by a call or by a setting, or has set the same setting.
     #[must_use]
     pub fn environment(self) -> Setup {
-        unknown_variables().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in unknown_variables() {
+            tracing::warn!("{warning}");
+        }
         self.variables(|name| std::env::var_os(name))
     }
 
     pub(crate) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
-        let (before, defaults) = (self.config.clone(), Config::defaults(PathBuf::new()));
+        let before = self.config.clone();
+        let defaults = Config::defaults(PathBuf::new());
         for (row, setting) in ALL.iter().enumerate() {
             let variable = setting.variable();
             let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };

@@ -165,7 +165,8 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
 /// may resolve its members to other addresses.
 #[must_use]
 pub fn doubts(nodes: &[Node]) -> Vec<String> {
-    let (mut doubts, mut users) = (Vec::new(), BTreeMap::new());
+    let mut doubts = Vec::new();
+    let mut users = BTreeMap::new();
     for node in nodes {
         let id = node.id.to_string();
         if id.trim() != id {
@@ -202,7 +203,9 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
 
 /// Logs a warning for each likely mistake that [`doubts`] finds in the list of members.
 pub(crate) fn warn_about(nodes: &[Node]) {
-    doubts(nodes).iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    for doubt in doubts(nodes) {
+        tracing::warn!("{doubt}");
+    }
 }
 
 #[cfg(test)]

@@ -139,7 +139,8 @@ impl Config {
             text.push(unit.unwrap_or_default());
         }
         (setting.store)(self, &text, setting.range).map_err(|bad| {
-            let (name, value) = (spelled.to_owned(), text.to_string_lossy().trim().to_owned());
+            let name = spelled.to_owned();
+            let value = text.to_string_lossy().trim().to_owned();
             match bad {
                 Bad::Form => {
                     let expected = if unit.is_some() { "a number" } else { setting.form };

@@ -66,7 +66,8 @@ impl Setup {
     /// Starts the member without a list of members. A later *bootstrap* supplies that list. Requires protocol version 4 or later [API-121].
     #[must_use]
     pub fn new(config: Config, version: ProtocolVersion, node: Node) -> Setup {
-        let (runtime, tls) = (Runtime::process(), Tls::process());
+        let runtime = Runtime::process();
+        let tls = Tls::process();
         Setup {
             given_dir: config.working_dir.clone(),
             config,

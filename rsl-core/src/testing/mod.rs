@@ -93,7 +93,9 @@ impl<A: Replicable> Debug for TestSet<A> {
 
 impl<A: Replicable> Drop for TestSet<A> {
     fn drop(&mut self) {
-        self.running.iter().flatten().for_each(|member| member.replica().unload());
+        for member in self.running.iter().flatten() {
+            member.replica().unload();
+        }
     }
 }
 
@@ -135,7 +137,8 @@ impl<A: Replicable> TestSet<A> {
     ) -> TestSet<A> {
         let again = open.clone();
         let start: Start<A> = Box::new(move |settings, path| {
-            let (open, own) = (again.clone(), path.to_owned());
+            let open = again.clone();
+            let own = path.to_owned();
             let create = note.is_none().then(|| (Arc::new(move || open(&own)) as _, objects));
             Box::pin(bindings::start(adjust(settings), again(path), create))
         });
@@ -255,7 +258,8 @@ impl<A: Replicable> TestSet<A> {
     /// When the member does not start.
     pub async fn try_restart(&mut self, member: usize) -> Result<(), StartFailure> {
         self.stop(member).await;
-        let (store, cut_off) = (self.directory(member).join("store"), Arc::clone(&self.cut_off[member]));
+        let store = self.directory(member).join("store");
+        let cut_off = Arc::clone(&self.cut_off[member]);
         std::fs::create_dir_all(&store).expect("a directory for the store");
         let settings = Settings::new(self.directory(member).join("log"), &member.to_string(), &self.members);
         let settings = settings.expect("a member of the set").config(|config| {
@@ -303,9 +307,11 @@ impl<A: Replicable> TestSet<A> {
     }
 
     async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
-        let (mut before, end) = (Vec::new(), Instant::now() + WAIT_TIMEOUT);
+        let mut before = Vec::new();
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let (mut decrees, mut views) = (Vec::new(), Vec::new());
+            let mut decrees = Vec::new();
+            let mut views = Vec::new();
             for member in self.connected() {
                 let read = self.member(member).read_with_decree(view).await;
                 let (decree, seen) =

@@ -51,7 +51,8 @@ impl<A: Replicable> TestSet<A> {
         view: impl Fn(&A) -> V,
     ) -> Result<(), Flaw> {
         assert!(self.members.len() >= 3, "a smaller set survives no fault");
-        let (mut random, mut has_loaded) = (Prng::new(seed), false);
+        let mut random = Prng::new(seed);
+        let mut has_loaded = false;
         let mut commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
         let origin = self.origin().await?;
         contract::check(&origin, &commands, &view).map_err(|flaw| flaw.at(&format!("with seed {seed}")))?;

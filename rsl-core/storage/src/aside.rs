@@ -90,7 +90,9 @@ fn read_piece(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Vec<u8>>
 
 /// Returns the end offset of the last page after `start` that is not all zeroes. A log may end in megabytes of preallocated zeroes.
 fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
-    let (size, mut offset, mut end) = (file.size()?, start, start);
+    let size = file.size()?;
+    let mut offset = start;
+    let mut end = start;
     while offset < size {
         let last = read_piece(file, offset, size)?.iter().rposition(|byte| *byte != 0);
         end = last.map_or(end, |last| (offset + last as u64 + 1).next_multiple_of(crate::format::PAGE));

@@ -296,7 +296,8 @@ impl UnpublishedCheckpoint {
     /// # Errors
     /// Like [`CheckpointWriter::finish`].
     pub fn publish(self, directory: &Directory) -> Result<CheckpointInfo, PublishError> {
-        let (decree, promised) = (self.decree, self.promised);
+        let decree = self.decree;
+        let promised = self.promised;
         self.into_scratch(directory).publish(decree, promised)
     }
 

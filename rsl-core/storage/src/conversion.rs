@@ -83,7 +83,8 @@ impl fmt::Display for Change {
                 write!(f, "{}: {bytes} bytes of {tail} cut at {at}", FileName::Log(*log))
             }
             Change::Checkpoint { decree, from, to, members } => {
-                let (name, count) = (FileName::Checkpoint(*decree), members.nodes.len());
+                let name = FileName::Checkpoint(*decree);
+                let count = members.nodes.len();
                 write!(f, "{name}: version {from} to {}, {count} members", to.unwrap_or(*from))
             }
             Change::Log { log, votes } => {
@@ -171,8 +172,8 @@ impl<'a> Conversion<'a> {
             for log in &listing.logs {
                 self.plan_cut(*log, &mut plan);
             }
-            let (held, proved) =
-                (history.start.accepted.decree(), read_progress(&**self.disk, self.dir)?.chosen);
+            let held = history.start.accepted.decree();
+            let proved = read_progress(&**self.disk, self.dir)?.chosen;
             if self.members.is_none() && held < proved {
                 // Refuse the conversion, because log entries are missing. Once the logs are truncated, a legacy replica would not notice
                 // the loss and would vote.
@@ -247,7 +248,8 @@ impl<'a> Conversion<'a> {
             Tail::PartialPage { .. } => "a part of a page",
             Tail::Torn(_) | Tail::Headless => "a torn record",
             Tail::Damaged(record) => {
-                let (name, decree) = (FileName::Log(log), record.header.decree);
+                let name = FileName::Log(log);
+                let decree = record.header.decree;
                 return plan.problems.push(format!(
                     "{name} at {}: the last record (decree {decree}) is complete but damaged; it may have been acknowledged",
                     end.offset

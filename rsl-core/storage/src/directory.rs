@@ -469,7 +469,8 @@ impl Listing {
         let mut listing = Listing { entries: disk.list(path)?, ..Listing::default() };
         listing.entries.sort_by(|a, b| a.name.cmp(&b.name));
         for entry in &listing.entries {
-            match FileName::parse(&entry.name).filter(|_| entry.is_file) {
+            let parsed = if entry.is_file { FileName::parse(&entry.name) } else { None };
+            match parsed {
                 Some(FileName::Log(decree)) => listing.logs.push(decree),
                 Some(FileName::Checkpoint(decree)) => listing.checkpoints.push(decree),
                 // A subdirectory that is named like a log or a checkpoint also counts as foreign, because the legacy library would mistake

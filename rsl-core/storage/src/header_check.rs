@@ -34,17 +34,20 @@ const FURTHEST_BALLOT: u32 = 1 << 24;
 /// Checks the header fields against each other. `body` is the size of the body in bytes.
 pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), CheckpointError> {
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
-    let (executed, vote) = (header.executed, &header.next_vote);
+    let executed = header.executed;
+    let vote = &header.next_vote;
     // Only the first checkpoint of a new set, which a bootstrap writes, may lack the application's state [STOR-52].
     if !header.state_saved && (executed != Decree::ZERO || body != 0) {
         return wrong("state flag", format!("it says that there is no state after decree {executed}"));
     }
     let Some(configuration) = &header.configuration else { return Ok(()) };
     if header.promised.id.saturating_sub(vote.ballot().id) > furthest(vote.ballot()) {
-        let (promised, next) = (header.promised, vote.ballot());
+        let promised = header.promised;
+        let next = vote.ballot();
         return wrong("highest ballot", format!("it is {promised}, the next vote has {next}"));
     }
-    let (number, expected) = (configuration.number, vote.header().configuration);
+    let number = configuration.number;
+    let expected = vote.header().configuration;
     if number != expected && !is_placeholder(header) {
         return wrong("configuration number", format!("it is {number}, the next vote has {expected}"));
     }
@@ -93,7 +96,8 @@ pub(super) fn check_beside(
 ) -> Result<(), CheckpointError> {
     let Some(own) = &header.configuration else { return Ok(()) };
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
-    let (mut agree, mut differ) = (0, None);
+    let mut agree = 0;
+    let mut differ = None;
     for other in others {
         let Some(found) = &other.configuration else { continue };
         let at = other.executed;
@@ -171,8 +175,11 @@ pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -
     let same_layout = one.version.has_string_ids() == other.version.has_string_ids();
     let bytes = |header: &CheckpointHeader| -> Option<Bytes> {
         let mut set = MemberSet::clone(&header.configuration.as_ref()?.members);
-        for node in set.nodes.iter_mut().filter(|_| !same_layout) {
-            (node.learn_port, node.app_port) = (0, 0);
+        if !same_layout {
+            for node in set.nodes.iter_mut() {
+                node.learn_port = 0;
+                node.app_port = 0;
+            }
         }
         let mut bytes = BytesMut::new();
         let version = if same_layout { header.version } else { ProtocolVersion::V4 };

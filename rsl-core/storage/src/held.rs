@@ -59,7 +59,8 @@ impl Disk for Held {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.find(from), self.find(to));
+        let from = self.find(from);
+        let to = self.find(to);
         Ok(fs::renameat(from.0, from.1, to.0, to.1)?)
     }
 

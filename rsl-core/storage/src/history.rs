@@ -137,7 +137,8 @@ impl History {
     /// Fails unless this directory restores the same state and the same requests as those in `before`, and its log ends at the same
     /// position.
     pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
-        let (now, then) = (&self.start, &before.start);
+        let now = &self.start;
+        let then = &before.start;
         require_equal("the last executed decree", now.executed, then.executed)?;
         require_equal("the newest vote", now.accepted.position(), then.accepted.position())?;
         self.require_contents_of(before)
@@ -204,7 +205,8 @@ pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSet
 
 /// Reads `reader` to its end, and returns the checksum of the bytes.
 pub(super) fn checksum_of(reader: &mut dyn Read) -> io::Result<Checksum> {
-    let (mut sum, mut piece) = (Checksum::new(), vec![0; 64 * 1024]);
+    let mut sum = Checksum::new();
+    let mut piece = vec![0; 64 * 1024];
     loop {
         match reader.read(&mut piece)? {
             0 => return Ok(sum),
@@ -239,10 +241,12 @@ impl RestoreTarget for Recorder<'_> {
 
     fn execute(&mut self, vote: &Vote) -> bool {
         // Decree 0 is accepted, but never executed [HARD-369].
-        for request in vote.requests().filter(|_| vote.decree() > Decree::ZERO) {
-            self.sum.update(&vote.decree().0.to_le_bytes());
-            self.sum.update(&(request.len() as u64).to_le_bytes());
-            self.sum.update(&request);
+        if vote.decree() > Decree::ZERO {
+            for request in vote.requests() {
+                self.sum.update(&vote.decree().0.to_le_bytes());
+                self.sum.update(&(request.len() as u64).to_le_bytes());
+                self.sum.update(&request);
+            }
         }
         self.version = Some(vote.version());
         false

@@ -230,13 +230,16 @@ impl LogIndex {
 
     /// Stops serving the older log `through`, which is deleted or damaged. The logs before it are dropped too, because a gap follows them.
     pub fn drop_older(&self, through: Decree) {
-        self.older().iter_mut().for_each(|older| older.retain(|log| log.name > through));
+        if let Some(older) = self.older().as_mut() {
+            older.retain(|log| log.name > through);
+        }
     }
 
     /// The first decree that another member can fetch from these logs. `None` if there are no votes, or if serving older logs is not
     /// enabled.
     pub fn first_served(&self) -> Option<Decree> {
-        let (files, older) = (self.read(), self.older());
+        let files = self.read();
+        let older = self.older();
         let first = older.as_ref()?.iter().chain(&*files).find(|log| log.last().is_some())?.first;
         Some(self.unserved.get().map_or(first, |copied| first.max(copied.next())))
     }
@@ -328,7 +331,8 @@ impl LogIndex {
     }
 
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
-        let (needed, older) = (self.read(), self.older());
+        let needed = self.read();
+        let older = self.older();
         let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
         // A later log file replaces this file's votes if the later file's first decree is below this file's last decree. This happens only
         // with the linked votes of protocol version 7 [V7-21].
@@ -343,7 +347,10 @@ impl LogIndex {
             Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
         });
         let is_served = self.unserved.get().is_none_or(|copied| decree > *copied);
-        let Some((first, offset)) = start.filter(|_| is_served) else { return Vec::new() };
+        let Some((first, offset)) = start else { return Vec::new() };
+        if !is_served {
+            return Vec::new();
+        }
         let later = files.iter().skip(first).enumerate();
         later
             .map(|(at, log)| {
@@ -387,7 +394,8 @@ impl LogIndex {
 
     /// Locates consecutive votes in one file, beginning at `decree`. Stops before the first vote that a later file replaces [V7-21].
     fn run_from(&self, decree: Decree) -> Option<Run> {
-        let (files, mut count) = (self.read(), LONGEST_RUN);
+        let files = self.read();
+        let mut count = LONGEST_RUN;
         let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
         for log in files.iter().rev().filter(|log| log.last().is_some()) {
             if log.first > decree {
@@ -404,7 +412,8 @@ impl LogIndex {
     /// Removes the logs before `serve_from` from the index. If older logs are served, members that are catching up can still read the
     /// removed logs. The newest log always stays [STOR-57].
     pub fn trim(&self, serve_from: Decree) {
-        let (mut files, mut older) = (self.write(), self.older());
+        let mut files = self.write();
+        let mut older = self.older();
         while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {
             let Some(mut log) = files.pop_front() else { break };
             if let LogFile::Protected(_, disk) = &log.file {

@@ -128,15 +128,13 @@ pub fn update_log(
     let mut bytes = Vec::new();
     scan(&*source, &path, &mut |record| {
         let updated = match record {
-            Record::Vote(vote) => {
-                match members.get(&vote.decree()).filter(|_| vote.reconfiguration().is_some()) {
-                    Some(members) => {
-                        changed += 1;
-                        Record::Vote(with_members(&vote, members)?)
-                    }
-                    None => Record::Vote(vote),
+            Record::Vote(vote) => match members.get(&vote.decree()) {
+                Some(members) if vote.reconfiguration().is_some() => {
+                    changed += 1;
+                    Record::Vote(with_members(&vote, members)?)
                 }
-            }
+                _ => Record::Vote(vote),
+            },
             other => other,
         };
         Ok(updated.append_to(&mut bytes)?)

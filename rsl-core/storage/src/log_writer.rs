@@ -307,7 +307,8 @@ impl LogWriter {
         journal: &mut Journal,
         key: JournalKey,
     ) -> std::io::Result<()> {
-        let (start, end) = (self.end, self.end + batch.bytes.len() as u64);
+        let start = self.end;
+        let end = self.end + batch.bytes.len() as u64;
         self.preallocation.reserve(&*self.file, start, end)?;
         let bytes =
             batch.bytes.whole().map_or_else(|| Cow::Owned(batch.bytes.slices().concat()), Cow::Borrowed);

@@ -183,7 +183,8 @@ impl Survivor {
             cookie = proposed.cookie.clone();
             records.push(decision(&last));
             // Add 2 to the ballot number, because the Decision record has already raised the promised ballot by 1 [PROTO-73].
-            (number, ballot) = (number.saturating_add(1), Ballot::new(ballot.id.saturating_add(2), owner));
+            number = number.saturating_add(1);
+            ballot = Ballot::new(ballot.id.saturating_add(2), owner);
             last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
             records.push(Record::Vote(last.clone()));
         }

@@ -19,9 +19,11 @@ impl Directory {
     /// checkpoint, because the votes before that checkpoint may never have been chosen.
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
-        let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
+        let oldest = index.oldest();
+        let copied = listing.copy_marks().max();
         let names = listing.logs.iter().rev().filter(|name| **name < oldest);
-        let (mut logs, mut next) = (VecDeque::<IndexedLog>::new(), self.first_vote(oldest));
+        let mut logs = VecDeque::<IndexedLog>::new();
+        let mut next = self.first_vote(oldest);
         for &name in names {
             let reached = logs.front().map_or(oldest, |log| log.name);
             if copied.is_some_and(|copied| reached <= copied.next()) {
@@ -57,7 +59,9 @@ impl Directory {
         let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
         let mut scanner = LogScanner::new(&*file).ok()?;
         let mut log = IndexedLog::closed(name, Arc::clone(self.disk()));
-        let (mut first, mut last, mut is_decided) = (None, None::<Vote>, false);
+        let mut first = None;
+        let mut last = None::<Vote>;
+        let mut is_decided = false;
         log.end = loop {
             match scanner.step().ok()? {
                 Step::Record { offset, record: Record::Vote(vote) } => {
@@ -67,7 +71,8 @@ impl Directory {
                         return None;
                     }
                     first.get_or_insert_with(|| vote.clone());
-                    (last, is_decided) = (Some(vote), false);
+                    last = Some(vote);
+                    is_decided = false;
                 }
                 Step::Record { record: Record::Decision(_), .. } => is_decided = true,
                 Step::Record { record: Record::Prepare(_), .. } => {}

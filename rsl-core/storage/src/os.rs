@@ -126,7 +126,8 @@ impl DiskFile for OsFile {
         // below.
         let _ = self.file.sync_data();
         let mut piece = Vec::new();
-        let (mut written, mut offset) = (Checksum::new(), first);
+        let mut written = Checksum::new();
+        let mut offset = first;
         while offset < size {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);
             read_exact_at(self, offset, &mut piece)?;
@@ -146,7 +147,8 @@ impl DiskFile for OsFile {
         }
         self.file.sync_all()?;
         sys::leave_cache(&self.file, first, None);
-        let (mut stored, mut offset) = (Checksum::new(), first);
+        let mut stored = Checksum::new();
+        let mut offset = first;
         while offset < size {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);
             read_exact_at(self, offset, &mut piece)?;
@@ -255,7 +257,8 @@ impl Disk for OsDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             let unfollowed = || fs::symlink_metadata(&path).map(|own| (own.is_symlink(), own));
             let Some(metadata) = examine(directory, &name, fs::metadata(&path), unfollowed)? else {
                 continue;
@@ -378,7 +381,8 @@ impl OsDisk {
         // Ignore errors: the owner file only tells an operator who holds the lock when a second replica is refused.
         let _ =
             open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
-        let (directory, directory_id) = (std::path::absolute(directory)?, sys::file_id(&metadata()?));
+        let directory = std::path::absolute(directory)?;
+        let directory_id = sys::file_id(&metadata()?);
         Ok(Box::new(OsLock { _not_inherited: NotInherited::new(&file), file, directory, directory_id }))
     }
 }

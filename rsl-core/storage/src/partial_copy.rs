@@ -47,7 +47,8 @@ pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
 /// When the checkpoint is not divided into blocks, is too short, or cannot be read.
 pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u64)> {
     let (header, _) = read_header(file, file.size()?).map_err(io::Error::other)?;
-    let (start, block) = (header.encoded_len(), u64::from(header.block_size));
+    let start = header.encoded_len();
+    let block = u64::from(header.block_size);
     let body = header.size.saturating_sub(start);
     if block < 8 || offset > body {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -93,9 +94,9 @@ impl Directory {
 
     /// Deletes the partial copy. A file that cannot be deleted now is deleted before the next copy.
     pub fn drop_partial_copy(&self) {
-        self.partial_sources()
-            .into_iter()
-            .for_each(|source| drop(self.disk.try_remove(&self.partial_path(source))));
+        for source in self.partial_sources() {
+            drop(self.disk.try_remove(&self.partial_path(source)));
+        }
     }
 
     /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. `stream` may begin at

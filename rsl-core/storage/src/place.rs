@@ -80,9 +80,9 @@ impl Directory {
     /// When the disk fails.
     pub fn renew_marks(&self) -> io::Result<()> {
         let journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        match journal.filter(|_| self.has_lost(JOURNAL_FILE, 0)) {
-            Some(mark) => self.use_journal(&mark),
-            None => self.update_guard(),
+        match journal {
+            Some(mark) if self.has_lost(JOURNAL_FILE, 0) => self.use_journal(&mark),
+            _ => self.update_guard(),
         }
     }
 }

@@ -69,7 +69,9 @@ impl Preallocation {
 
     /// Resets the preallocation state for a new log file.
     pub(super) const fn start_file(&mut self) {
-        (self.until, self.zeroed_until, self.is_linked) = (0, 0, false);
+        self.until = 0;
+        self.zeroed_until = 0;
+        self.is_linked = false;
     }
 
     /// Suspends the preallocation of zeroes for [`PAUSE`] flushes.
@@ -160,7 +162,8 @@ impl Preallocation {
             return Ok(());
         }
         file.set_len(end)?;
-        (self.until, self.zeroed_until) = (end, end);
+        self.until = end;
+        self.zeroed_until = end;
         // Sync only if zeroes were cut off. Releasing blocks that were only reserved does not change the file size, and needs no sync.
         if has_zeroes { file.sync() } else { Ok(()) }
     }

@@ -59,7 +59,8 @@ impl RecordBuffers {
     }
 
     pub(crate) fn slices(&self) -> Vec<&[u8]> {
-        let (mut slices, mut done) = (Vec::with_capacity(2 * self.long.len() + 1), 0);
+        let mut slices = Vec::with_capacity(2 * self.long.len() + 1);
+        let mut done = 0;
         for (at, vote) in &self.long {
             slices.extend([&self.rest[done..*at], &vote[..]]);
             done = *at;
@@ -71,9 +72,11 @@ impl RecordBuffers {
 
 /// Cuts the bytes of `parts` into pieces of `length` bytes. The last one may be shorter, and none is empty.
 pub(crate) fn pieces<'a>(parts: &[&'a [u8]], length: usize) -> impl Iterator<Item = Vec<&'a [u8]>> {
-    let (mut parts, mut left) = (parts.iter().copied().filter(|part| !part.is_empty()), None);
+    let mut parts = parts.iter().copied().filter(|part| !part.is_empty());
+    let mut left = None;
     std::iter::from_fn(move || {
-        let (mut piece, mut room) = (Vec::new(), length);
+        let mut piece = Vec::new();
+        let mut room = length;
         while room > 0
             && let Some(part) = left.take().or_else(|| parts.next())
         {

@@ -213,7 +213,10 @@ impl<'a> Replay<'a> {
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
-        if let Some(directory) = save_to.filter(|_| self.ahead && self.has_replaced) {
+        if self.ahead
+            && self.has_replaced
+            && let Some(directory) = save_to
+        {
             // Mark the checkpoint as if it had been copied from another member, because the log before it will be set aside. Otherwise,
             // after a crash, the replica would mistake the missing log for lost data.
             self.mark(directory, self.executed)?;
@@ -239,7 +242,8 @@ impl<'a> Replay<'a> {
         decree: Decree,
         target: &mut dyn RestoreTarget,
     ) -> Result<(), RestoreError> {
-        (self.executed, self.ignores_checkpoints) = (decree, true);
+        self.executed = decree;
+        self.ignores_checkpoints = true;
         self.read_logs(target, None)
     }
 
@@ -285,7 +289,8 @@ impl<'a> Replay<'a> {
     /// Asks the application to save its state, as the legacy library does, but discards the output. A real checkpoint could overwrite one
     /// that the application has refused to load, or cause its deletion.
     fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
-        let (decree, size) = (self.executed, self.listing.size(FileName::Checkpoint(self.executed)));
+        let decree = self.executed;
+        let size = self.listing.size(FileName::Checkpoint(self.executed));
         match target.save(&mut std::io::sink()) {
             SaveAnswer::Saved if size > 0 => target.saved(&CheckpointInfo { decree, size }),
             answer => self.saving_refused |= answer == SaveAnswer::Refused,
@@ -298,7 +303,8 @@ impl<'a> Replay<'a> {
         new: NewCheckpoint,
         target: &mut dyn RestoreTarget,
     ) -> Result<Option<Loaded>, PublishError> {
-        let (next_vote, promised) = (new.next_vote.clone(), new.promised);
+        let next_vote = new.next_vote.clone();
+        let promised = new.promised;
         let mut writer = CheckpointWriter::new(directory, new)?;
         let version = writer.version();
         match target.save(&mut writer) {

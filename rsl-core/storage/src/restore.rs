@@ -106,7 +106,8 @@ impl Restored {
     /// # Errors
     /// When the log cannot be read.
     pub fn unpassed_votes(&self) -> Result<Vec<Vote>, ReadBackError> {
-        let (first, newest) = (self.recovered.executed.next(), self.recovered.accepted.decree());
+        let first = self.recovered.executed.next();
+        let newest = self.recovered.accepted.decree();
         if !self.recovered.accepted.is_linked() || first >= newest {
             return Ok(Vec::new());
         }
@@ -293,7 +294,9 @@ fn open_log(
     replay: &mut Replay<'_>,
 ) -> Result<LogWriter, RestoreError> {
     let mut logs = std::mem::take(&mut replay.logs);
-    if let Some(loaded) = replay.checkpoint.as_ref().filter(|_| replay.ahead) {
+    if replay.ahead
+        && let Some(loaded) = replay.checkpoint.as_ref()
+    {
         return open_ahead(directory, settings, replay, loaded, logs);
     }
     let Some(mut newest) = logs.pop() else {

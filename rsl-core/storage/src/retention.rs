@@ -144,7 +144,10 @@ impl Directory {
     /// The next file to delete: a log that no checkpoint needs, or else the oldest checkpoint.
     fn most_dispensable(&self, current: Decree, needed: Decree) -> Option<FileName> {
         let listing = Listing::read(&*self.disk, self.path()).ok()?;
-        let oldest = *listing.checkpoints.first().filter(|_| listing.checkpoints.contains(&current))?;
+        if !listing.checkpoints.contains(&current) {
+            return None;
+        }
+        let oldest = *listing.checkpoints.first()?;
         let logs = superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
         let needed = with_last_record(&listing, needed);
         let log = logs.into_iter().next().filter(|name| matches!(name, FileName::Log(log) if *log < needed));
@@ -166,7 +169,8 @@ impl Directory {
         let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;
         if checkpoints.len() > 1 {
             let mut usable = checkpoints.into_iter().rev().filter(is_usable);
-            let (newest, second) = (usable.next(), usable.next());
+            let newest = usable.next();
+            let second = usable.next();
             // Without a second usable checkpoint, the replica may need every log.
             directory.make_room(wanted, second.or(newest), second.map_or(Decree::ZERO, Decree::next));
         }

@@ -96,7 +96,8 @@ impl CheckpointRewrite {
             result => result?,
         };
         file.set_len(layout.start())?;
-        let (path, block) = (path.to_owned(), Vec::new());
+        let path = path.to_owned();
+        let block = Vec::new();
         let size = layout.start();
         Ok(CheckpointRewrite {
             disk,
@@ -231,11 +232,14 @@ pub fn made_header(
     if named && members.is_none() {
         return Err(RewriteError::NoMembers);
     }
-    if let Some(members) = members.as_ref().filter(|_| named) {
+    if named && let Some(members) = members.as_ref() {
         members.verify(version)?;
     }
     let members = Arc::new(members.unwrap_or_default());
-    let first = members.nodes.first().filter(|_| named).map_or(MemberId::EMPTY, |node| node.id);
+    let first = match members.nodes.first() {
+        Some(node) if named => node.id,
+        _ => MemberId::EMPTY,
+    };
     let ballot = Ballot { id: 1, member: first };
     let next = Header::new(version, first, executed.next(), number, ballot);
     Ok(CheckpointHeader {
@@ -254,7 +258,8 @@ pub fn made_header(
 /// Returns whether a tool created this header with [`made_header`]. Such a header has ballot 1 at the start of a configuration. A replica's
 /// own checkpoint always has a higher ballot after a membership change.
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
-    let (executed, ballot) = (header.executed, header.next_vote.ballot());
+    let executed = header.executed;
+    let ballot = header.next_vote.ballot();
     let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
     // Exclude decree 1, because a normally bootstrapped set also starts a configuration at that decree.
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
@@ -375,7 +380,10 @@ fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> 
     let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
     let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);
     let is_alike = others.any(|other| different_bits(header, other.header()) == 1);
-    let Some(name) = intent_mark(header).filter(|_| is_alike) else { return Ok(()) };
+    let Some(name) = intent_mark(header) else { return Ok(()) };
+    if !is_alike {
+        return Ok(());
+    }
     match disk.open(&directory.join(name), OpenMode::Create) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => disk.sync_dir(directory),

@@ -59,7 +59,8 @@ impl StoredPosition {
     /// # Errors
     /// When the bytes cannot be read.
     pub fn read(from: &mut dyn Read) -> io::Result<StoredPosition> {
-        let (mut set, mut decree) = ([0; 16], [0; 8]);
+        let mut set = [0; 16];
+        let mut decree = [0; 8];
         from.read_exact(&mut set).and_then(|()| from.read_exact(&mut decree))?;
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
@@ -184,7 +185,8 @@ impl Resume {
         let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
         let pointer = checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten();
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
-        let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
+        let is_whole = executed.is_some() && pointer.is_none();
+        let is_loading = stored.is_loading();
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
         // Distrust an application state on disk that may be left over from before a backup was restored. The state's decree can look valid,
         // because the restored log extends one decree past the backup, or up to the restore point. But the restore may have dropped

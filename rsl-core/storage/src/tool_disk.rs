@@ -159,7 +159,8 @@ mod guarded {
     }
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-        let (source, target) = (find(from)?, find(to)?);
+        let source = find(from)?;
+        let target = find(to)?;
         // Limit the new file's permissions to those of the file that it replaces. Skip this if the new file has a second hard link, because
         // the tool did not create such a file.
         if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)

@@ -24,9 +24,11 @@ pub(super) fn microseconds(time: SystemTime) -> u64 {
 
 /// Converts microseconds since 1970. Returns `None` for `UINT64_MAX`, and for times that the system cannot represent.
 pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
-    SystemTime::UNIX_EPOCH
-        .checked_add(Duration::from_micros(microseconds))
-        .filter(|_| microseconds != u64::MAX)
+    if microseconds != u64::MAX {
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(microseconds))
+    } else {
+        None
+    }
 }
 
 /// Signals that the application's last callback has returned.

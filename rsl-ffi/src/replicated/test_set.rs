@@ -74,10 +74,9 @@ impl rsl_test_set {
         Inside::Nothing.at_most()?;
         let _emptied = Emptied(self);
         let mut set = self.set.write();
-        member
-            .map_or(&self.slots[..], |member| &self.slots[member..=member])
-            .iter()
-            .for_each(|slot| *slot.write() = None);
+        for slot in member.map_or(&self.slots[..], |member| &self.slots[member..=member]).iter() {
+            *slot.write() = None;
+        }
         Ok(self.run(step(&mut set)))
     }
 }

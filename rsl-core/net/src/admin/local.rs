@@ -64,11 +64,14 @@ fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Durati
     // after the pipe is closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
     while let Some(stream) = listener.next(timeout) {
-        open.extract_if(.., |(_, thread)| thread.is_finished()).for_each(|(_, thread)| drop(thread.join()));
+        for (_, thread) in open.extract_if(.., |(_, thread)| thread.is_finished()) {
+            drop(thread.join());
+        }
         if open.len() >= MAX_CONNECTIONS {
             continue;
         }
-        let (stream, answers) = (Arc::new(stream), Arc::clone(source));
+        let stream = Arc::new(stream);
+        let answers = Arc::clone(source);
         let watched = Arc::downgrade(&stream);
         let body = move || {
             if let Err(error) = answer(&stream, &*answers) {

@@ -28,7 +28,7 @@ impl PipeNote {
         if is_short && bytes.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
-        let note = str::from_utf8(&bytes).ok().filter(|_| is_short).and_then(PipeNote::parse);
+        let note = if is_short { str::from_utf8(&bytes).ok().and_then(PipeNote::parse) } else { None };
         let other = || io::Error::new(io::ErrorKind::InvalidData, "this file is not the socket of a replica");
         note.map(Some).ok_or_else(other)
     }

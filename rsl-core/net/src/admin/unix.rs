@@ -31,7 +31,8 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     socket.listen(16)?;
     socket.set_nonblocking(true)?;
-    let (mut socket, poll) = (UnixListener::from_std(socket.into()), Poll::new()?);
+    let mut socket = UnixListener::from_std(socket.into());
+    let poll = Poll::new()?;
     poll.registry().register(&mut socket, Token(1), Interest::READABLE)?;
     let entrance = Entrance { path: path.to_owned(), stop: Waker::new(poll.registry(), STOP)? };
     Ok((Listener { _not_inherited: NotInherited::new(&socket), socket, poll }, entrance))
@@ -91,7 +92,8 @@ impl Listener {
     /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has closed the socket.
     pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
         // Poll once without waiting before accepting, so that a steady stream of connections cannot hide the stop signal.
-        let (mut events, mut wait) = (Events::with_capacity(2), Some(Duration::ZERO));
+        let mut events = Events::with_capacity(2);
+        let mut wait = Some(Duration::ZERO);
         loop {
             let polled = self.poll.poll(&mut events, wait);
             if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {

@@ -93,7 +93,8 @@ impl Attached {
             return Ok(());
         }
         self.lane.connect(peer)?;
-        (self.state, self.deadline) = (State::Greeted, now + HANDSHAKE_TIMEOUT);
+        self.state = State::Greeted;
+        self.deadline = now + HANDSHAKE_TIMEOUT;
         self.greet()
     }
 
@@ -122,7 +123,8 @@ impl Attached {
     /// Handles a poll event for the lane (a faster path, such as RDMA), and marks the lane as readable and writable.
     pub(crate) fn notified(&mut self) {
         self.lane.notified();
-        (self.readable, self.writable) = (true, true);
+        self.readable = true;
+        self.writable = true;
     }
 
     /// Whether packets can take this lane.

@@ -76,12 +76,14 @@ impl LaneStream {
     /// Sends a piece of the transfer.
     pub(crate) fn send(&mut self, bytes: &[u8], check: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_le_bytes();
-        let (mut length, mut bytes) = (&length[..], bytes);
+        let mut length = &length[..];
+        let mut bytes = bytes;
         while !length.is_empty() || !bytes.is_empty() {
             let count = self.retry(check, |lane| lane.write(&[IoSlice::new(length), IoSlice::new(bytes)]))?;
             self.written += count as u64;
             let of_length = count.min(length.len());
-            (length, bytes) = (&length[of_length..], &bytes[count - of_length..]);
+            length = &length[of_length..];
+            bytes = &bytes[count - of_length..];
         }
         Ok(())
     }

@@ -157,7 +157,9 @@ impl Acceptor {
             let now = self.now();
             match self.poller.wait(self.deadline().map(|at| at.since(now))) {
                 Ok(Some(events)) => {
-                    events.iter().for_each(|event| self.note(event));
+                    for event in events.iter() {
+                        self.note(event);
+                    }
                     self.poller.handled(events);
                     self.serve_ready();
                 }
@@ -237,7 +239,8 @@ impl Acceptor {
             Ok(tls) => tls,
             Err(error) => return self.closed(now, remote, &Closed::Tls(error)),
         };
-        let (received, request) = (Vec::new(), None);
+        let received = Vec::new();
+        let request = None;
         let lane = None;
         let mut client = Client { stream, tls, remote, since: now, received, request, lane, is_member };
         if let Err(error) = client.read(members) {
@@ -321,7 +324,10 @@ impl Acceptor {
             if served.len() >= most {
                 let displaced = served.values().any(|served| served.displaced);
                 let non_member = served.values_mut().find(|served| !served.is_member);
-                if let Some(non_member) = non_member.filter(|_| is_member && !displaced) {
+                if is_member
+                    && !displaced
+                    && let Some(non_member) = non_member
+                {
                     non_member.displaced = true;
                     drop(non_member.stream.shutdown(Shutdown::Both));
                 }
@@ -352,9 +358,10 @@ impl Acceptor {
         let slot = Slot { shared: Arc::clone(&self.shared), number };
         let served = Served { stream: Arc::clone(&stream), is_member, displaced: false };
         self.shared.served.lock().insert(number, served);
-        let (settings, source) = (self.settings.clone(), Arc::clone(&self.source));
+        let settings = self.settings.clone();
+        let source = Arc::clone(&self.source);
         let work = move || {
-            let request = (&request, lane.filter(|_| is_member));
+            let request = (&request, if is_member { lane } else { None });
             if let Err(error) = answer(&stream, tls.as_mut(), remote, request, &settings, &*source) {
                 tracing::debug!(%remote, %error, "learn request failed");
             }

@@ -254,7 +254,8 @@ impl LearnServer {
         stop: &AtomicBool,
     ) -> io::Result<LearnServer> {
         let acceptor = Acceptor::listen(settings, Arc::clone(&source), host.as_ref(), stop)?;
-        let (address, shared) = (acceptor.address()?, acceptor.shared());
+        let address = acceptor.address()?;
+        let shared = acceptor.shared();
         let acceptor = match host {
             Some((place, _)) => {
                 let (ends, ended) = mpsc::channel();
@@ -304,9 +305,9 @@ impl Drop for LearnServer {
         drop(served);
         if have_ended {
             // Errors from `join` can be ignored, because a thread that panicked has already reported the panic to the `LearnSource`.
-            std::mem::take(&mut *self.shared.threads.lock())
-                .into_iter()
-                .for_each(|thread| drop(thread.join()));
+            for thread in std::mem::take(&mut *self.shared.threads.lock()) {
+                drop(thread.join());
+            }
         }
     }
 }
@@ -356,7 +357,9 @@ pub(super) fn run_answer(
         let shared = Arc::clone(&last.shared);
         let thread = spawn("rsl-learn", source, body, last)?;
         let mut threads = shared.threads.lock();
-        threads.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
+        for thread in threads.extract_if(.., |thread| thread.is_finished()) {
+            drop(thread.join());
+        }
         threads.push(thread);
         Ok(())
     }

@@ -178,7 +178,8 @@ impl<'a> Search<'a> {
 
     /// Checks that the certificate `der` may act as the issuer of the chain in `path`. That chain begins with the peer's certificate.
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
-        let (issuer, is_root) = (parsed(der)?, self.trust.is_root(der));
+        let issuer = parsed(der)?;
+        let is_root = self.trust.is_root(der);
         self.check_alone(&issuer)?;
         // Skip the check for unknown critical extensions in a root. Windows supports more extensions than this library, and installing a
         // root implies accepting its extensions.

@@ -98,7 +98,8 @@ pub(super) struct File {
 }
 
 fn read_directory(directory: &Path) -> io::Result<Content> {
-    let (mut files, mut skipped) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut skipped = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         // Editors, copying programs and macOS store their own data in files whose names begin with a dot.
@@ -218,7 +219,9 @@ impl Content {
         match self {
             Content::Files { files, skipped } => {
                 let mut found = Found { useless: skipped.clone(), ..Found::default() };
-                files.iter().for_each(|file| found.add(file));
+                for file in files.iter() {
+                    found.add(file);
+                }
                 found.sort()
             }
             #[cfg(windows)]

@@ -153,7 +153,8 @@ impl Policy {
             }
         }
         let Some(parsed) = parse(certificate) else { return Err("malformed certificate".to_owned()) };
-        let (thumbprint, subject) = (Thumbprint::sha1(certificate), display_name(&parsed));
+        let thumbprint = Thumbprint::sha1(certificate);
+        let subject = display_name(&parsed);
         let mut reason = "matches no configured thumbprint or subject";
         let names = ["subject A", "subject B"].into_iter().chain(repeat("a further subject"));
         for (rule, name) in self.rules.subjects.iter().zip(names) {

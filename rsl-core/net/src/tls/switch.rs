@@ -380,7 +380,8 @@ impl Tls {
             if turns_off || !self.is_refusing() {
                 self.0.mode.store(Arc::new(Mode::Plain));
             }
-            (settings.rules, settings.active) = (rules, None);
+            settings.rules = rules;
+            settings.active = None;
             return Ok(());
         }
         if !self.is_enabled() && !rules.has_thumbprints() {
@@ -418,7 +419,8 @@ impl Tls {
         if settings.watcher.is_some() || settings.active.is_none() {
             return;
         }
-        let (switch, (sender, stop)) = (Arc::downgrade(&self.0), mpsc::channel());
+        let switch = Arc::downgrade(&self.0);
+        let (sender, stop) = mpsc::channel();
         let body = move || {
             while stop.recv_timeout(REFRESH) == Err(RecvTimeoutError::Timeout) {
                 let Some(switch) = switch.upgrade() else { return };

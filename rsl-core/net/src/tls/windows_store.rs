@@ -124,8 +124,8 @@ impl SystemTrust {
         let chain = self.chain(certificate, sent, role, now, check_revocation);
         if chain.and_then(|chain| chain.validate()).map_err(|error| error.to_string())? == Revocation::Unknown
         {
-            let (thumbprint, now) =
-                (Thumbprint::sha1(certificate), Instant(0) + Duration::from_secs(now.as_secs()));
+            let thumbprint = Thumbprint::sha1(certificate);
+            let now = Instant(0) + Duration::from_secs(now.as_secs());
             if self.unchecked.lock().allows(now, thumbprint).is_some() {
                 tracing::warn!(%thumbprint, "Windows has no revocation information about a TLS certificate");
             }

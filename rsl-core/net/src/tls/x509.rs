@@ -122,7 +122,8 @@ pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
 
 /// Whether the key identifiers show that the certificate was signed with a key other than its own.
 fn names_another_key(certificate: &X509Certificate<'_>) -> bool {
-    let (mut own, mut signer) = (None, None);
+    let mut own = None;
+    let mut signer = None;
     for extension in certificate.extensions() {
         match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => own = Some(id.0),

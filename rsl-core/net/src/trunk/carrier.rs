@@ -50,10 +50,12 @@ impl Carrier {
     ) -> Carrier {
         let mut input = received.to_vec();
         input.resize(received.len() + READ_BUFFER, 0);
-        let (filled, output) = (received.len(), Vec::new());
+        let filled = received.len();
+        let output = Vec::new();
         // Assume at first that the socket is readable and writable, because the event loop drops any event that arrives before this
         // `Carrier` is registered.
-        let (readable, writable) = (true, true);
+        let readable = true;
+        let writable = true;
         let _not_inherited = crate::descriptors::NotInherited::new(&socket);
         Carrier {
             trunks,
@@ -73,7 +75,8 @@ impl Carrier {
     /// Runs this carrier on the event loop `place`, until the trunk fails or has no lanes left.
     pub(super) fn start(mut self, place: Place) {
         socket::watch(&self.socket, socket::STALL);
-        let (registry, token) = (place.registry(), Token(place.first_token()));
+        let registry = place.registry();
+        let token = Token(place.first_token());
         if let Err(error) =
             registry.register(&mut self.socket, token, Interest::READABLE | Interest::WRITABLE)
         {

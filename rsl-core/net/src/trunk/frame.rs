@@ -72,7 +72,9 @@ impl<'a> Frame<'a> {
     /// When the frame is too long.
     pub(super) fn take(input: &mut &'a [u8]) -> io::Result<Option<Frame<'a>>> {
         let Some((mut header, rest)) = input.split_at_checked(HEADER) else { return Ok(None) };
-        let (lane, read, length) = (header.get_u64_le(), header.get_u64_le(), header.get_u32_le());
+        let lane = header.get_u64_le();
+        let read = header.get_u64_le();
+        let length = header.get_u32_le();
         let length = (length != CLOSES).then_some(length as usize);
         if length.is_some_and(|length| length > MOST_BYTES) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too long"));

@@ -157,8 +157,13 @@ impl Table {
     /// Connects `lane` to the remote lane `peer`. If `trunk` is `None`, the lane will use the trunk on which the peer's first frame
     /// arrives.
     pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
-        self.ends.entry(lane).and_modify(|end| (end.peer, end.is_waiting) = (peer, true));
-        trunk.into_iter().for_each(|trunk| self.bind(lane, trunk));
+        self.ends.entry(lane).and_modify(|end| {
+            end.peer = peer;
+            end.is_waiting = true;
+        });
+        if let Some(trunk) = trunk {
+            self.bind(lane, trunk);
+        }
     }
 
     pub(super) fn is_waiting(&self, lane: u64) -> bool {
@@ -170,7 +175,8 @@ impl Table {
         if let Some(end) = self.ends.get_mut(&lane).filter(|end| end.is_waiting)
             && let Some(trunk) = self.trunks.get_mut(&id)
         {
-            (end.is_waiting, end.trunk) = (false, Some(id));
+            end.is_waiting = false;
+            end.trunk = Some(id);
             trunk.lanes += 1;
         }
     }
@@ -255,7 +261,9 @@ impl Table {
         let Some(trunk) = self.trunks.get_mut(&id) else { return };
         std::mem::swap(&mut trunk.out, buffer);
         trunk.round += 1;
-        trunk.blocked.drain(..).filter_map(|lane| self.ends.get(&lane)).for_each(End::notify);
+        for end in trunk.blocked.drain(..).filter_map(|lane| self.ends.get(&lane)) {
+            end.notify();
+        }
     }
 
     /// Passes the complete frames of `input` to their lanes, and returns the number of bytes consumed.
@@ -268,7 +276,9 @@ impl Table {
             self.bind(frame.lane, id);
             // Frames for a lane that has ended may still be on their way.
             let end = self.ends.get_mut(&frame.lane).filter(|end| end.trunk == Some(id) && !end.has_ended);
-            end.into_iter().for_each(|end| end.receive(&frame));
+            if let Some(end) = end {
+                end.receive(&frame);
+            }
         }
         Ok(input.len() - rest.len())
     }
@@ -284,7 +294,9 @@ impl Table {
 
     /// Removes a trunk and closes its lanes, which are the streams that it carries. Returns the number of those lanes.
     pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
-        self.ends.values_mut().filter(|end| end.trunk == Some(id)).for_each(End::end);
+        for end in self.ends.values_mut().filter(|end| end.trunk == Some(id)) {
+            end.end();
+        }
         self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)
     }
 

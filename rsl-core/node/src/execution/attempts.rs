@@ -55,7 +55,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// Creates a tracker with no attempts. `timeout` is the receive timeout.
     #[must_use]
     pub fn new(timeout: Duration) -> Attempts<S> {
-        let (round, stalled) = (VecDeque::new(), VecDeque::new());
+        let round = VecDeque::new();
+        let stalled = VecDeque::new();
         Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
     }
 
@@ -77,7 +78,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
             let mut sources = sources();
             self.forget_former(&sources);
             sources.sort_by_key(|source| self.stalled.iter().position(|stalled| stalled == source));
-            (self.round, self.next_round) = (sources.into(), now + ROUND_PAUSE);
+            self.round = sources.into();
+            self.next_round = now + ROUND_PAUSE;
         }
         let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
         let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
@@ -106,20 +108,25 @@ impl<S: Copy + PartialEq> Attempts<S> {
 
     /// Cancels all attempts, because a copy is complete or is not needed.
     pub fn give_up(&mut self) {
-        self.running.drain(..).for_each(|attempt| attempt.watch.end());
+        for attempt in self.running.drain(..) {
+            attempt.watch.end();
+        }
     }
 
     /// Updates the progress of each attempt to copy the state. Once an attempt has made steady progress for a whole timeout, the attempts
     /// that are behind it are cancelled. The progress must be steady, so that a nearly stalled attempt cannot displace one that is catching
     /// up.
     fn note_progress(&mut self, now: Instant) {
-        let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
+        let mut foremost = 0;
+        let moved_at = self.moved_at.get_or_insert(now);
         for attempt in &mut self.running {
-            let (watch, steps) = (&attempt.watch, attempt.watch.steps());
+            let watch = &attempt.watch;
+            let steps = attempt.watch.steps();
             // The receiver does not read from the source while it is busy with its own disk. Do not count that time as silence from the
             // source.
             if watch.arrived() > attempt.arrived || watch.is_busy() {
-                (attempt.arrived, attempt.heard_at) = (watch.arrived(), now);
+                attempt.arrived = watch.arrived();
+                attempt.heard_at = now;
             }
             if now >= attempt.is_alone_until {
                 attempt.moves_since = now;
@@ -140,7 +147,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
                 self.stalled.push_back(attempt.source);
             }
         }
-        self.running.iter().filter(|attempt| attempt.steps < foremost).for_each(|behind| behind.watch.end());
+        for behind in self.running.iter().filter(|attempt| attempt.steps < foremost) {
+            behind.watch.end();
+        }
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 

@@ -80,11 +80,14 @@ impl Executor<'_> {
 
     /// Ends the replica, because the application cannot continue.
     pub fn fail(&self, why: String) {
-        self.state.note_failure(why).into_iter().for_each(|reason| self.driver.stop(reason));
+        if let Some(reason) = self.state.note_failure(why) {
+            self.driver.stop(reason);
+        }
     }
 
     fn execute(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
-        let (state, decree) = (self.state, vote.decree());
+        let state = self.state;
+        let decree = vote.decree();
         let save_state = self.execute_vote(vote, tokens, change);
         state.progress.remove_pending(1);
         if state.failure().is_some() {
@@ -124,7 +127,8 @@ impl Executor<'_> {
     /// Executes the requests of the next decree. The sequence number advances before the first request.
     pub(super) fn execute_requests(&self, vote: &Vote, tokens: Vec<RequestToken>) -> bool {
         let state = self.state;
-        let (decree, executed) = (vote.decree(), state.progress.executed());
+        let decree = vote.decree();
+        let executed = state.progress.executed();
         assert!(decree.follows(executed), "decree {decree} cannot be executed after {executed}");
         assert!(tokens.is_empty() || tokens.len() == vote.request_count() as usize, "one token per request");
         state.progress.set_executed(decree);

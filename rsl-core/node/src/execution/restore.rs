@@ -44,7 +44,8 @@ impl<'a> Restoring<'a> {
     /// Creates a `Restoring` for an offline replay. Such a replay never resumes from an existing state on disk.
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        let (provenance, hashes) = (Provenance::default(), Vec::new());
+        let provenance = Provenance::default();
+        let hashes = Vec::new();
         Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
@@ -69,7 +70,10 @@ impl<'a> Restoring<'a> {
             }
             None => true,
         };
-        let reached = self.resume.filter(|_| !needs).map_or(saved, |resume| resume.stored_decree());
+        let reached = match self.resume {
+            Some(resume) if !needs => resume.stored_decree(),
+            _ => saved,
+        };
         Ok(!self.is_under_repair(reached) && needs)
     }
 
@@ -81,14 +85,16 @@ impl<'a> Restoring<'a> {
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
         let is_needed =
             service.traits.get().is_some_and(|traits| reads_records(traits) || self.provenance.is_unused);
-        if let Some(disk) = self.disk.as_ref().filter(|_| is_needed) {
+        if is_needed && let Some(disk) = self.disk.as_ref() {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
                 service.read_ahead(vote);
             });
             // Also read the library's own records, such as agreed digests, from entries that may be uncommitted. These records are valid
             // anyway, because a primary proposes them only for decrees that are already committed.
             let unproved = end.unproved.iter().flat_map(Vote::request_slices);
-            unproved.filter_map(Kind::about_the_past).for_each(|kind| service.note_record(kind));
+            for kind in unproved.filter_map(Kind::about_the_past) {
+                service.note_record(kind);
+            }
             service.applied.lock().agreement.begin_replay();
         }
     }
@@ -128,7 +134,8 @@ impl RestoreTarget for Restoring<'_> {
         match self.needs(checkpoint.as_deref_mut()) {
             Ok(needs) => {
                 let names_members = checkpoint.is_some();
-                let is_loaded = host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path)));
+                let to_load = if needs { checkpoint } else { None };
+                let is_loaded = host.load(to_load.map(|reader| (reader, &*path)));
                 self.provenance.has_other_list &= !(is_loaded && names_members);
                 is_loaded.then(|| self.read_ahead(decree)).is_some()
             }

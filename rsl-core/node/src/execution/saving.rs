@@ -130,7 +130,8 @@ impl Executor<'_> {
 
     fn proof(&self) -> Option<Proof> {
         let _lock = self.state.callbacks.shared();
-        self.host.proof().filter(|_| !self.is_state_ahead())
+        let proof = self.host.proof()?;
+        if self.is_state_ahead() { None } else { Some(proof) }
     }
 
     /// Verifies the unpublished checkpoint with `proof`, and returns the checkpoint unless that check fails [V7-59].
@@ -211,8 +212,8 @@ impl Executor<'_> {
         self.state.progress.set_saving(true);
         self.driver.wake_readers();
         let mut proof = self.proof();
-        let (lock, write) =
-            (self.state.callbacks.shared(), &mut |into: &mut dyn Write| self.write_state(into));
+        let lock = self.state.callbacks.shared();
+        let write = &mut |into: &mut dyn Write| self.write_state(into);
         let stage = draft(request, next_vote, write, disk).and_then(|draft| {
             if let Some(proof) = proof.take_if(|proof| proof.needs_no_pause) {
                 return Ok(SaveStage::Prove(draft, proof));

@@ -114,7 +114,8 @@ impl CopyPosition {
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised, .. } = self;
-        let (progress, newest) = (&state.progress, *state.stored.accepted.lock());
+        let progress = &state.progress;
+        let newest = *state.stored.accepted.lock();
         let is_final =
             progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
         if newest.decree < decree || !progress.is_logged(decree) {
@@ -169,8 +170,8 @@ impl<'a> Executor<'a> {
             // No change lies there if the log is complete and all committed decrees are executed, because startup executes every committed
             // change, and no entry ever follows an uncommitted change. A copied state may end exactly at an uncommitted change. That is
             // harmless, because such an entry has no requests, and the backup omits it.
-            let (executed, has_whole_log) =
-                (state.progress.executed(), state.stored.promised.lock().is_some());
+            let executed = state.progress.executed();
+            let has_whole_log = state.stored.promised.lock().is_some();
             if state.progress.passed() > executed {
                 return Err(refused("it is still executing its log up to its state: try again"));
             } else if !has_whole_log && decree > executed.next() {
@@ -225,11 +226,14 @@ impl<'a> Executor<'a> {
         match self.whole_state(recipient) {
             Ok(WholeState { decree, configuration, write }) => {
                 tracing::info!(%decree, "the application's state is sent");
-                let (number, members) = (configuration.number, (*configuration.members).clone());
+                let number = configuration.number;
+                let members = (*configuration.members).clone();
                 let withdrawn = self.state.service.applied.lock().agreement.withdrawn_build();
-                send(match withdrawn.filter(|_| !recipient.is_backup()) {
-                    Some(version) => Answer::RolledBackState(decree, number, members, version),
-                    None => Answer::State(decree, number, members),
+                send(match withdrawn {
+                    Some(version) if !recipient.is_backup() => {
+                        Answer::RolledBackState(decree, number, members, version)
+                    }
+                    _ => Answer::State(decree, number, members),
                 })?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
@@ -298,7 +302,8 @@ impl<'a> Executor<'a> {
 
     /// Makes the application load the copy. The replica stops if the load fails.
     pub fn load_state(&self, copy: &mut TemporaryCheckpoint<'_>, position: CopyPosition) {
-        let (decree, path) = (copy.reader.header().executed, copy.path().to_owned());
+        let decree = copy.reader.header().executed;
+        let path = copy.path().to_owned();
         let lock = self.state.callbacks.exclusive();
         self.state.service.copy_applied_by.store(position.applied_by, Ordering::Relaxed);
         if !self.host.load(Some((&mut copy.reader, &path))) || copy.reader.has_failed() {

@@ -58,9 +58,12 @@ impl Files {
         after: Option<Decree>,
     ) -> (SocketAddrV4, u64) {
         let mut known = self.copies.partial.lock();
-        let Some((partial, is_answered)) = known.as_mut().filter(|_| request.version.has_string_ids()) else {
+        let Some((partial, is_answered)) = known.as_mut() else {
             return (from, size);
         };
+        if !request.version.has_string_ids() {
+            return (from, size);
+        }
         let is_of_use = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
         let found = if is_of_use && std::mem::take(is_answered) {
             (partial.source, partial.size)
@@ -72,7 +75,8 @@ impl Files {
         let [a, b, c, d, high @ ..] = partial.offset.to_le_bytes();
         request.ballot =
             Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY));
-        (request.decree, request.configuration) = (partial.decree, u32::from_le_bytes(high));
+        request.decree = partial.decree;
+        request.configuration = u32::from_le_bytes(high);
         found
     }
 
@@ -84,7 +88,8 @@ impl Files {
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let (mut source, started) = (self.copying(source), self.timer.elapsed());
+        let mut source = self.copying(source);
+        let started = self.timer.elapsed();
         let copied = match from {
             None => copy_checkpoint(&self.directory, request, &mut source),
             Some(from) => {
@@ -134,7 +139,8 @@ impl Files {
 
     /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.
     pub fn note_sending(&self, decree: Decree, news: Sending) {
-        let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
+        let mut lent = self.copies.lent.lock();
+        let now = self.timer.elapsed();
         let (running, until) = lent.entry(decree).or_default();
         *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };
         *until = if news == Sending::Broken { now + RESUME_WINDOW } else { Duration::ZERO };
@@ -143,7 +149,8 @@ impl Files {
 
     /// Returns the checkpoints that must not be deleted, because other members are still copying them.
     pub(super) fn lent(&self) -> Vec<Decree> {
-        let (lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
+        let lent = self.copies.lent.lock();
+        let now = self.timer.elapsed();
         lent.iter()
             .filter(|(_, (running, until))| *running > 0 || *until > now)
             .map(|(decree, _)| *decree)

@@ -300,7 +300,7 @@ impl Files {
     pub fn write_identity(&self) -> io::Result<()> {
         let _writing = self.identity.1.lock();
         let Some(mut record) = self.identity.0.lock().clone() else { return Ok(()) };
-        let bound_to = self.current_checkpoint().filter(|_| record.is_provisional);
+        let bound_to = if record.is_provisional { self.current_checkpoint() } else { None };
         record.checkpoint =
             crate::storage::checkpoint_fingerprint(&**self.directory.disk(), self.directory.path(), bound_to);
         self.directory.write_record(&record)
@@ -362,7 +362,9 @@ impl Files {
         configuration: Configuration,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<TemporaryCheckpoint<'_>, PublishError> {
-        let (member, version, promised) = (self.settings.member, ProtocolVersion::V6, Ballot::EMPTY);
+        let member = self.settings.member;
+        let version = ProtocolVersion::V6;
+        let promised = Ballot::EMPTY;
         let next = Header::new(version, member, executed.next(), configuration.number, promised);
         let next_vote = Vote::new(next, &VoteContent::default())?;
         let new = NewCheckpoint {
@@ -448,7 +450,8 @@ impl Files {
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Result<Draft, Saved> {
-        let (decree, started) = (request.at, self.timer.elapsed());
+        let decree = request.at;
+        let started = self.timer.elapsed();
         let failed = |error| self.failed_save(decree, &error);
         let mut writer = self.writer(request, next_vote, true).map_err(failed)?;
         match write(&mut RateLimited::new(

@@ -86,7 +86,9 @@ pub(crate) struct Yielding<T>(pub(crate) T, pub(crate) Option<Pacer>);
 
 impl<T: Write> Write for Yielding<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.1.iter_mut().for_each(Pacer::pause);
+        if let Some(pacer) = &mut self.1 {
+            pacer.pause();
+        }
         self.0.write(bytes)
     }
 
@@ -97,7 +99,9 @@ impl<T: Write> Write for Yielding<T> {
 
 impl<T: Read> Read for Yielding<T> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.1.iter_mut().for_each(Pacer::pause);
+        if let Some(pacer) = &mut self.1 {
+            pacer.pause();
+        }
         self.0.read(into)
     }
 }

@@ -36,7 +36,8 @@ pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> 
     state.service.execution_record.write_progress(&state.progress);
     files.review_damage();
     files.check_way_back();
-    let (directory, checkpoint) = (files.directory(), files.current_checkpoint());
+    let directory = files.directory();
+    let checkpoint = files.current_checkpoint();
     Box::new(DirectoryCheck {
         place: directory.place(),
         lost: files.lost(checkpoint),
@@ -51,7 +52,8 @@ impl Files {
     /// The needed files (the checkpoint and the later logs) that were deleted or truncated, and that no other file replaces.
     /// The newest file comes last.
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
-        let (logs, next) = (self.index().files(), checkpoint.map_or(Decree::ZERO, Decree::next));
+        let logs = self.index().files();
+        let next = checkpoint.map_or(Decree::ZERO, Decree::next);
         let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
         let files = checkpoint.map(|decree| (FileName::Checkpoint(decree), 1)).into_iter();
         let files = files.chain(needed.iter().map(|log| (FileName::Log(log.name), log.len)));
@@ -68,18 +70,20 @@ impl Files {
 
     /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older checkpoint or from the beginning.
     fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
-        let (from, mut chain) =
-            (listing.checkpoints.iter().copied().rfind(|older| *older < decree), self.chain.lock());
+        let from = listing.checkpoints.iter().copied().rfind(|older| *older < decree);
+        let mut chain = self.chain.lock();
         if chain.from != from || !chain.logs.iter().all(|log| listing.logs.contains(log)) {
             *chain = Chain { from, to: from.unwrap_or_default(), logs: Vec::new() };
         }
         let has_start =
             from.is_some() || (self.given_members.is_some() && listing.logs.first() == Some(&Decree::ZERO));
         if has_start && chain.to < decree {
-            let (disk, path) = (self.directory().disk(), self.directory().path());
+            let disk = self.directory().disk();
+            let path = self.directory().path();
             chain.to = read_chosen(disk, path, chain.to, decree, &mut |_| {}).last;
             let first = listing.logs.iter().rposition(|log| *log <= from.unwrap_or_default().next());
-            chain.logs = listing.logs[first.filter(|_| from.is_some()).unwrap_or(0)..].to_vec();
+            let start = if from.is_some() { first.unwrap_or(0) } else { 0 };
+            chain.logs = listing.logs[start..].to_vec();
         }
         has_start && chain.to >= decree
     }

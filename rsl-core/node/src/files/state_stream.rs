@@ -75,7 +75,8 @@ impl Watch {
     /// # Errors
     /// Like [`receive_state`].
     pub fn receive_state(&self, from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
-        let (mut sum, mut piece) = (Checksum::new(), Vec::new());
+        let mut sum = Checksum::new();
+        let mut piece = Vec::new();
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
         loop {
             let length = u32::from_le_bytes(self.skip_keep_alives(from)?) as usize;

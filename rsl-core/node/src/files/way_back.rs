@@ -30,7 +30,8 @@ impl Files {
     /// deleted. Blocks on disk I/O.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };
-        let (disk, path) = (&**self.directory.disk(), self.directory.path());
+        let disk = &**self.directory.disk();
+        let path = self.directory.path();
         let Ok(listing) = Listing::read(disk, path) else { return };
         let is_of_newer_build = |decree: Decree| {
             let reader = CheckpointReader::open(disk, &self.checkpoint_path(decree));

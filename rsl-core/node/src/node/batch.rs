@@ -103,7 +103,9 @@ impl Appended {
     /// Writes the files that may only be written after the batch is durable in the log. `took` is the duration of the log write.
     pub fn finish(self, files: &Files, took: Duration) -> Written {
         files.note_log_write(took);
-        self.defunct.into_iter().for_each(|number| files.write_defunct(number));
+        if let Some(number) = self.defunct {
+            files.write_defunct(number);
+        }
         if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
             // The error can be ignored: the older progress file stays valid, and a failing disk also fails the log writes.
             tracing::debug!(%error, "cannot write the progress file");

@@ -85,7 +85,8 @@ impl Dispatcher {
                 match &record {
                     Record::Vote(vote) => {
                         // Track the lowest decree, because in protocol version 7 a vote may replace earlier entries.
-                        let (decree, owner) = (vote.decree(), vote.ballot().member);
+                        let decree = vote.decree();
+                        let owner = vote.ballot().member;
                         deferred.first_vote =
                             Some(deferred.first_vote.map_or(decree, |first| first.min(decree)));
                         // If this replica has just stepped down, do not report it as primary, even if it still logs an entry with its own

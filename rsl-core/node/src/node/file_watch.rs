@@ -85,7 +85,9 @@ impl FileWatch {
             || has_news
             || (since >= VOUCH_INTERVAL && awaits_vouch());
         if is_wanted && !self.is_checking && !cx.metadata.is_unwritten() {
-            (self.checked_at, self.is_checking, cx.metadata.has_used_vouch) = (now, true, false);
+            self.checked_at = now;
+            self.is_checking = true;
+            cx.metadata.has_used_vouch = false;
             self.noted_at = has_news.then_some(now).or(self.noted_at);
             actions.push(Action::CheckDirectory);
         }
@@ -131,7 +133,9 @@ impl FileWatch {
             }
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}
         }
-        cx.events.extend(free_space.filter(|_| cx.settings.engine.spaces_checkpoints).map(Event::FreeSpace));
+        if cx.settings.engine.spaces_checkpoints {
+            cx.events.extend(free_space.map(Event::FreeSpace));
+        }
         if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
         }
@@ -140,12 +144,13 @@ impl FileWatch {
         let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
         if renews {
             cx.metadata.order(MetadataWrite::Renew);
-            cx.core
-                .return_mark()
-                .into_iter()
-                .for_each(|mark| cx.metadata.order(MetadataWrite::Returning(Some(mark))));
+            if let Some(mark) = cx.core.return_mark() {
+                cx.metadata.order(MetadataWrite::Returning(Some(mark)));
+            }
         }
-        self.problem().into_iter().for_each(|problem| cx.reports.tell_lost_files(now, &problem));
+        if let Some(problem) = self.problem() {
+            cx.reports.tell_lost_files(now, &problem);
+        }
         renews
     }
 
@@ -180,7 +185,8 @@ impl FileWatch {
         self.lost = lost;
         if begins {
             RareBranch::FilesDeleted.reached();
-            (self.repairs_after, self.has_repaired) = (Some(checkpoint), true);
+            self.repairs_after = Some(checkpoint);
+            self.has_repaired = true;
             cx.events.push(Event::FilesDamaged);
         } else if self.is_repairing() && cx.core.role() == Role::Secondary {
             cx.events.extend(newest.map(|name| Event::SaveCheckpoint(name.previous())));

@@ -191,7 +191,7 @@ impl LegacyNode {
         self.dispatcher.publish(now, &self.core_state, &mut self.lag, actions);
         self.metadata.update(self.core.return_mark(), self.core.must_relearn());
         if now >= self.absences.check_at() {
-            let unready = self.unready(now).filter(|_| self.core_state.role != Role::Inactive);
+            let unready = if self.core_state.role != Role::Inactive { self.unready(now) } else { None };
             let Dispatcher { state, own, .. } = &self.dispatcher;
             readiness::report(&mut self.absences, state, *own, &self.core.status(), unready, now);
         }

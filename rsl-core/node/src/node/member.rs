@@ -82,10 +82,15 @@ impl Member {
         }
         let differs = identity.differs().is_some();
         cx.state.differs.store(differs, Ordering::Relaxed);
-        cx.events.extend(differs.then_some(Event::Differs));
+        if differs {
+            cx.events.push(Event::Differs);
+        }
         actions.push(identity.announce(&cx.core));
-        started.is_vouched.then(|| FileWatch::take_vouch(cx));
-        let (own, incarnation) = (cx.settings.engine.member, identity.machine.announcement().incarnation);
+        if started.is_vouched {
+            FileWatch::take_vouch(cx);
+        }
+        let own = cx.settings.engine.member;
+        let incarnation = identity.machine.announcement().incarnation;
         Member {
             identity,
             refusals: Refusals::default(),
@@ -107,7 +112,8 @@ impl Member {
     /// Tells the engine about current conditions, such as whether it may pipeline. These events are queued ahead of all others, so that
     /// they apply to the whole iteration of the event loop.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
-        let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
+        let Turn { now, environment, .. } = turn;
+        let identity = &mut self.identity;
         if cx.metadata.is_vouched {
             identity.vouch(now, &cx.core, actions);
             *cx.state.set_identity.lock() = identity.machine.settled();
@@ -121,7 +127,8 @@ impl Member {
             cx.events.insert(0, Event::MayPipeline(yes));
         }
         let awaits_identity = identity.machine.is_awaited();
-        if mem::replace(&mut self.awaits_identity, awaits_identity) != awaits_identity {
+        if self.awaits_identity != awaits_identity {
+            self.awaits_identity = awaits_identity;
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
@@ -129,7 +136,8 @@ impl Member {
         // for a frozen process. Only the member's messages count.
         let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
         cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
-        if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
+        if self.has_legacy_peers != has_legacy_peers {
+            self.has_legacy_peers = has_legacy_peers;
             let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
             cx.events.insert(0, Event::ReadInterval(interval));
         }
@@ -140,7 +148,9 @@ impl Member {
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
             let had_need = self.wishes.needs_checkpoint();
             self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
-            self.summaries.has_answer |= self.wishes.needs_checkpoint() && !had_need;
+            if self.wishes.needs_checkpoint() && !had_need {
+                self.summaries.has_answer = true;
+            }
         }
     }
 
@@ -203,8 +213,12 @@ impl Member {
         if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
             return Some(Answer::MayLead(None));
         }
-        let cookie = || self.service.agreed_skip(cx).map(|_| Bytes::new());
-        cx.state.progress.lacks_state().then(|| Answer::MayLead(cookie()))
+        if !cx.state.progress.lacks_state() {
+            return None;
+        }
+        // Without a state, the replica leads only to commit an agreed skip [V7-52].
+        let cookie = self.service.agreed_skip(cx).map(|_| Bytes::new());
+        Some(Answer::MayLead(cookie))
     }
 
     /// Handles any event except `NodeEvent::Written`.
@@ -320,7 +334,7 @@ impl Member {
         if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
             self.summaries.update_held(&cx.core, is_logged);
             let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
-            let for_repair = is_repairing.then(|| cx.core.status().copy_at).flatten();
+            let for_repair = if is_repairing { cx.core.status().copy_at } else { None };
             let wants_checkpoint = for_repair.or(self.wishes.needs_checkpoint().then_some(Decree(1)));
             self.summaries.send(cx, (&self.identity, &mut self.links), turn, wants_checkpoint, actions);
         }
@@ -357,9 +371,9 @@ impl Member {
                     return None;
                 } else if let Apply::Execute { vote, .. } = apply {
                     self.service.read_ahead(cx, vote);
-                    vote.reconfiguration()
-                        .iter()
-                        .for_each(|members| self.summaries.differences.enter(members));
+                    if let Some(members) = vote.reconfiguration() {
+                        self.summaries.differences.enter(members);
+                    }
                 } else if let Apply::Save(request) = apply {
                     self.identity.prepare_save(request.at);
                 }

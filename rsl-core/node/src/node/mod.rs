@@ -159,7 +159,8 @@ impl ReplicaNode {
 /// Copies values between the settings and the shared state, and returns the initial state of the consensus core.
 fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Started<J>) -> Restart {
     let mut restart = Restart::from(started.recovered.clone());
-    (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
+    restart.votes = mem::take(&mut started.votes);
+    restart.progress = started.progress;
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
     state.service.applied.lock().command_checksums.set_limits(settings.engine.limits);

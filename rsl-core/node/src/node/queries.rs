@@ -172,7 +172,7 @@ impl ReplicaNode {
             && !self.cx.state.stored.is_on()
             && status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1)
             && word.is_some_and(|word| word.voting_status == Some(VotingStatus::InDoubt));
-        let theirs = word.and_then(|word| word.claim.settled).filter(|_| !may_be_cleaned);
+        let theirs = if may_be_cleaned { None } else { word.and_then(|word| word.claim.settled) };
         if own.zip(theirs).is_some_and(|(own, theirs)| own != theirs) {
             Some(Absence::OtherSet)
         } else {
@@ -186,7 +186,7 @@ impl ReplicaNode {
     /// before the membership change. If the result is `None`, the caller retries after the next iteration of the event loop.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
-        self.cx.core.introductions().filter(|_| !has_answers)
+        if has_answers { None } else { self.cx.core.introductions() }
     }
 }
 

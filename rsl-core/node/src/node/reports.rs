@@ -77,7 +77,8 @@ impl Reports {
 
     pub(super) fn tell_other_limit(&mut self, now: Instant, member: MemberId, limit: u64, own: u64) {
         if self.said.allows(now, ("other limit", member)).is_some() {
-            let (its_mib, own_mib) = (limit >> 20, own >> 20);
+            let its_mib = limit >> 20;
+            let own_mib = own >> 20;
             tracing::warn!(%member, its_mib, own_mib, "this member has another max_message_size: the smallest one counts for all");
         }
     }
@@ -214,7 +215,8 @@ impl Reports {
     pub(super) fn tell(&mut self, now: Instant, report: &Report) {
         let (text, from) = report.text();
         let Some(left_out) = self.said.allows(now, (text, from.unwrap_or(MemberId::EMPTY))) else { return };
-        let (from, see) = (from.map(|from| from.to_string()), report.entry());
+        let from = from.map(|from| from.to_string());
+        let see = report.entry();
         match report {
             Report::NoSuccessor | Report::NoSuccessorNear => tracing::warn!(see, "{text}"),
             Report::VotesStall(time) | Report::SaveStalls(time) => {

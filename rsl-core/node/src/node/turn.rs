@@ -104,7 +104,9 @@ impl ReplicaNode {
         // Read the clock only after receiving the messages. The process may freeze at any moment, so an earlier reading could date a lease
         // from before the arrival of the heartbeat that began it.
         let now = environment.now();
-        arrived.drain(..).for_each(|event| self.take(now, event, actions));
+        for event in arrived.drain(..) {
+            self.take(now, event, actions);
+        }
         self.arrived = arrived;
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
@@ -140,7 +142,10 @@ impl ReplicaNode {
             || self.cx.wants_links
             || is_late(self.core_due_at)
             || is_late(self.waiting_since.map(|at| at + BOOKKEEPING_DELAY));
-        common.filter(|_| !is_due).unwrap_or(Concern::Everything)
+        match common {
+            Some(concern) if !is_due => concern,
+            _ => Concern::Everything,
+        }
     }
 
     fn run_steps(&mut self, concern: Concern, turn: Turn<'_>, actions: &mut Vec<Action>) {
@@ -199,7 +204,8 @@ impl ReplicaNode {
 
     fn end_core_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
         self.cx.events = mem::take(&mut self.dispatcher.output.emptied);
-        (self.waiting_since, self.core_due_at) = (None, self.cx.core.deadline());
+        self.waiting_since = None;
+        self.core_due_at = self.cx.core.deadline();
         let core = &self.cx.core;
         let shown = CoreState {
             role: self.member.shown_role(&self.cx),

@@ -32,7 +32,8 @@ impl Alarm {
         let Some(now) = now else {
             return (None, if is_leader { RETRY_INTERVAL } else { MAX_POLL_INTERVAL });
         };
-        match self.at.filter(|_| is_leader) {
+        let at = if is_leader { self.at } else { None };
+        match at {
             Some(at) if at <= now.max(self.reached) => {
                 // Back off while the alarm is overdue: if a save or a digest has paused execution, further requests
                 // would only pile up in the log.

@@ -99,7 +99,9 @@ impl<T: Answer> Batch<'_, T> {
                 _ if skipped.contains(&at) => {
                     tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
                     // Remember the skipped request. Otherwise the command would be applied when the client retries it.
-                    id.into_iter().for_each(|id| self.remember(id, None));
+                    if let Some(id) = id {
+                        self.remember(id, None);
+                    }
                     Done::Skipped
                 }
                 _ => {
@@ -129,8 +131,11 @@ impl<T: Answer> Batch<'_, T> {
             }
         };
         let mut clients = self.clients.write();
-        if matches!(request.kind, Kind::Checked(_)) && clients.begin_checking() {
-            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+        if matches!(request.kind, Kind::Checked(_))
+            && clients.begin_checking()
+            && let Some((notebook, _)) = &mut self.notebook
+        {
+            notebook.rewrite();
         }
         repeated(&clients, (id, fingerprint)).or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
     }
@@ -149,16 +154,17 @@ impl<T: Answer> Batch<'_, T> {
         let (id, fingerprint) = match once {
             Once::Numbered(numbered) => numbered,
             Once::Keyed(key) => {
-                let (time, answer) = (self.time, answer.as_deref());
-                self.notebook
-                    .iter_mut()
-                    .for_each(|(notebook, _)| notebook.keyed((key.0, key.1.stored), time, answer));
+                let time = self.time;
+                let answer = answer.as_deref();
+                if let Some((notebook, _)) = &mut self.notebook {
+                    notebook.keyed((key.0, key.1.stored), time, answer);
+                }
                 return self.clients.write().keys.remember(key, time, answer);
             }
         };
-        self.notebook
-            .iter_mut()
-            .for_each(|(notebook, _)| notebook.answered(id, Some(fingerprint.stored), answer.as_deref()));
+        if let Some((notebook, _)) = &mut self.notebook {
+            notebook.answered(id, Some(fingerprint.stored), answer.as_deref());
+        }
         let mut clients = self.clients.write();
         clients.answered(id.client, id.number, answer);
         clients.set_fingerprint(id.client, Some(fingerprint));

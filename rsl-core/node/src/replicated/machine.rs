@@ -178,8 +178,10 @@ impl<A: Application> Core<A> {
         host: &impl CoreHost,
         callers: &mut impl Callers<A::Answer>,
     ) -> Result<Option<DueDigest>, Ended> {
-        let (service, decree) = (host.service(), vote.decree());
-        let (mut repeats, mut count) = (Vec::new(), 0);
+        let service = host.service();
+        let decree = vote.decree();
+        let mut repeats = Vec::new();
+        let mut count = 0;
         let mut done = |done| {
             if matches!(done, Done::Repeated(_) | Done::Skipped) {
                 repeats.push(count);
@@ -225,7 +227,9 @@ impl<A: Application> Core<A> {
             && let Some(canary) = &mut *self.canary.lock()
         {
             let decided = service.applied.lock().agreement.decided(decree);
-            decided.into_iter().for_each(|digest| canary.see_digest(digest));
+            if let Some(digest) = decided {
+                canary.see_digest(digest);
+            }
         }
         if self.is_on_disk() && head.has_records && head.only_records {
             self.keep_covering_digest(host, &service)?;
@@ -241,10 +245,11 @@ impl<A: Application> Core<A> {
     fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
-            applied
-                .agreement
-                .covering(applied.changed_at, applied.decree)
-                .filter(|_| applied.digest_took <= QUICK_DIGEST)
+            if applied.digest_took <= QUICK_DIGEST {
+                applied.agreement.covering(applied.changed_at, applied.decree)
+            } else {
+                None
+            }
         };
         let still_holds = |record: &DigestRecord| {
             caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
@@ -263,13 +268,15 @@ impl<A: Application> Core<A> {
         (host, service): (&impl CoreHost, &ServiceState),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
-        let (decree, mut unfinished) = (vote.decree(), None);
+        let decree = vote.decree();
+        let mut unfinished = None;
         let is_traced = service.execution_record.begin(decree);
         // If the application fails before the first command, the failure is not attributed to any command.
         let mut applying = |index: Option<u32>| {
-            unfinished =
-                Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
-            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.execution_record.note(at));
+            unfinished = (index.is_some() || unfinished.is_some()).then_some(Unfinished { decree, index });
+            if is_traced && let Some(at) = unfinished {
+                service.execution_record.note(at);
+            }
         };
         let apply = || {
             let is_trusted = self.has_versions() || service.is_readable(decree);
@@ -301,7 +308,8 @@ impl<A: Application> Core<A> {
     /// Publishes the state's progress to the node. `head` describes the batch that was just applied, and is `None` after a load.
     fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
         let applied = &mut *service.applied.lock();
-        (applied.decree, applied.time) = (state.decree, state.time);
+        applied.decree = state.decree;
+        applied.time = state.time;
         // A batch that only records a digest does not count as a state change. Otherwise every digest would trigger another digest.
         if !head.is_some_and(|head| head.only_records) {
             applied.changed_at = state.decree;
@@ -335,7 +343,8 @@ impl<A: Application> Core<A> {
         let is_needed = applied.agreement.needs_digest(decree);
         if is_needed.is_none() && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
             RareBranch::DigestDelegated.reached();
-            (applied.delegated, applied.last_delegated) = (Some(decree), Some(decree));
+            applied.delegated = Some(decree);
+            applied.last_delegated = Some(decree);
             applied.ended_check = decree;
             service.has_news.store(true, Ordering::Relaxed);
             return None;
@@ -345,7 +354,8 @@ impl<A: Application> Core<A> {
             applied.left_out = None;
             return Some(DueDigest { decree, since: now });
         }
-        (applied.left_out, applied.ended_check) = (Some(decree), decree);
+        applied.left_out = Some(decree);
+        applied.ended_check = decree;
         None
     }
 

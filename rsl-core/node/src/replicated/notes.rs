@@ -75,7 +75,8 @@ fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
     // A `DigestRecord` is a multiple of four bytes long. One extra byte means that the state did not match that digest.
     let (record, mark) = record.split_at(record.len() & !3);
-    let (record, is_certain) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
+    let record = DigestRecord::decode(record);
+    let is_certain = head.starts_with(CONTRADICTED);
     let is_contradicted = is_certain || !mark.is_empty();
     if is_contradicted && record.is_none() {
         return Err(unreadable_head());
@@ -95,8 +96,8 @@ impl Notebook {
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last) = read_head(note)?;
         let verdict = read_verdict(&note(0)?.unwrap_or_default())?;
-        let (mut notebook, mut clients) =
-            (Notebook { last, verdict, ..Notebook::default() }, Clients::default());
+        let mut notebook = Notebook { last, verdict, ..Notebook::default() };
+        let mut clients = Clients::default();
         let mut rules = Rules::default();
         for key in 1..=last {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
@@ -134,7 +135,8 @@ impl Notebook {
         rules: &Rules,
         clients: &Clients,
     ) -> Notes {
-        let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
+        let answers = std::mem::take(&mut self.answers);
+        let mut notes = Vec::new();
         // With many idempotency keys, the full table of clients and keys is large. So allow more incremental metadata entries before
         // rewriting that table.
         let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
@@ -148,7 +150,8 @@ impl Notebook {
             *self = Notebook { last: 1, base: base.len(), verdict: self.verdict, ..Notebook::default() };
             notes.push((1, base));
         } else if !answers.is_empty() {
-            (self.last, self.later) = (self.last + 1, self.later + answers.len());
+            self.last += 1;
+            self.later += answers.len();
             notes.push((self.last, answers));
         }
         let magic = if self.verdict.is_certain { CONTRADICTED } else { MAGIC };

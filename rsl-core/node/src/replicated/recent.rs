@@ -67,8 +67,8 @@ impl AppliedDecree {
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
         let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
         self.requests_near(first).filter_map(move |(index, request)| {
-            let (position, request) =
-                (Position { decree: self.vote.decree(), index }, Request::read(request));
+            let position = Position { decree: self.vote.decree(), index };
+            let request = Request::read(request);
             let command = request.kind.has_command().then_some(request.command);
             let is_seen = command.is_some() || matches!(request.kind, Kind::Alarm | Kind::ResetTime);
             let is_applied = is_seen && self.repeats.binary_search(&index).is_err();

@@ -96,9 +96,12 @@ impl<A: Application> State<A> {
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
         if head.time < self.time {
             // Setting the time back shifts the clock by which idempotency keys expire, so the table of keys in the store must be rewritten.
-            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+            if let Some((notebook, _)) = &mut self.notebook {
+                notebook.rewrite();
+            }
         }
-        (self.decree, self.time) = (decree, head.time);
+        self.decree = decree;
+        self.time = head.time;
         if head.version > self.rules.version || !skips.is_empty() {
             if head.version > self.rules.version {
                 RareBranch::VersionRaised.reached();
@@ -106,7 +109,9 @@ impl<A: Application> State<A> {
             }
             self.rules.version = self.rules.version.max(head.version);
             self.rules.skipped.extend(skips);
-            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+            if let Some((notebook, _)) = &mut self.notebook {
+                notebook.rewrite();
+            }
         }
     }
 
@@ -121,7 +126,9 @@ impl<A: Application> State<A> {
         let notebook = self.notebook.as_mut().map(|(notebook, _)| {
             (notebook, StoredPosition { set: host.set_identity(), decree: vote.decree() })
         });
-        let (time, rules, answers) = (self.time, &self.rules, &mut self.answers);
+        let time = self.time;
+        let rules = &self.rules;
+        let answers = &mut self.answers;
         self.application.apply(Batch {
             vote,
             time,
@@ -168,7 +175,9 @@ impl<A: Application> State<A> {
     pub(super) fn stored_position(&mut self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
         store.sync(Notes::default())?;
-        self.notebook.iter_mut().for_each(|(_, synced)| *synced = host.now());
+        if let Some((_, synced)) = &mut self.notebook {
+            *synced = host.now();
+        }
         read_position(&|key| store.note(key)).map(Some)
     }
 
@@ -180,7 +189,8 @@ impl<A: Application> State<A> {
         own_version: u32,
         host: &impl CoreHost,
     ) -> io::Result<Clients> {
-        let (mut clients, application) = (Clients::default(), &mut self.application);
+        let mut clients = Clients::default();
+        let application = &mut self.application;
         self.decree = position.decree;
         if let Some(from) = from {
             (self.rules, clients, self.time) = load_head_as(own_version, from)?;
@@ -200,7 +210,8 @@ impl<A: Application> State<A> {
             }
         }
         if let Some(store) = application.as_store() {
-            let (note, notebook) = (|key| store.note(key), &mut self.notebook);
+            let note = |key| store.note(key);
+            let notebook = &mut self.notebook;
             let read;
             (read, self.time, self.rules, clients) = Notebook::read(&note)?;
             TooOld::check(self.rules.version, own_version)?;

@@ -166,8 +166,9 @@ impl Clients {
     /// Reads one client record. If two consecutive records have the same client and number, the first holds the
     /// fingerprint, and the second the answer.
     pub(crate) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        let (client, number, length) =
-            (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
+        let client = from.read_u64::<LE>()?;
+        let number = from.read_u64::<LE>()?;
+        let length = from.read_u64::<LE>()?;
         if length == KEY_RECORD {
             return self.read_key([client, number], None, from);
         } else if length == KEY_WITH_REQUEST_RECORD {
@@ -210,7 +211,7 @@ impl Clients {
     /// table.
     pub(crate) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
-        self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
+        if self.clients.contains_key(&client) { None } else { self.forgotten.up_to(client).max(earlier) }
     }
 
     /// Starts tracking evicted clients in a way that is identical at all members. Returns false if that tracking has already started.
@@ -226,7 +227,11 @@ impl Clients {
     /// Execution checks a request against this bound even if the leader has checked it already, because the client may have been evicted in
     /// between.
     pub(crate) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
-        self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
+        if self.earlier.is_some() && !self.clients.contains_key(&client) {
+            self.forgotten.up_to(client)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
@@ -277,7 +282,7 @@ impl Clients {
         into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
         for client in self.by_use.values() {
             let known = &self.clients[client];
-            let fingerprint = known.fingerprint.filter(|_| left_out == 0);
+            let fingerprint = if left_out == 0 { known.fingerprint } else { None };
             left_out -= usize::from(fingerprint != known.fingerprint);
             write_records(
                 RequestId { client: *client, number: known.number },
@@ -291,7 +296,9 @@ impl Clients {
 
     /// Reads the table of clients and the time of the set from the beginning of a checkpoint. The application's state follows them.
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
-        let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
+        let mut magic = [0; 8];
+        let mut clients = Clients::default();
+        let mut time = Time::default();
         from.read_exact(&mut magic)?;
         if magic == *MAGIC_KEYS || magic == *MAGIC_KEYS_WITH_REQUESTS {
             clients.keys = Keys::load(from, magic == *MAGIC_KEYS_WITH_REQUESTS)?;
@@ -361,7 +368,8 @@ pub(crate) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Res
         return Ok(None);
     }
     // The buffer grows as bytes arrive, so that a wrong length reserves no memory.
-    let (mut bytes, mut answer) = (from.take(length), Vec::with_capacity(length.min(4096) as usize));
+    let mut bytes = from.take(length);
+    let mut answer = Vec::with_capacity(length.min(4096) as usize);
     (&mut bytes).take(most).read_to_end(&mut answer)?;
     if bytes.limit() > 0 {
         io::copy(&mut bytes, &mut io::sink())?;

@@ -60,7 +60,8 @@ impl DigestRecord {
         .map(u32::from_le_bytes);
         let basis = *[Basis::Majority, Basis::OlderBuild(version), Basis::Operator]
             .get(usize::try_from(basis).ok()?)?;
-        let (decree, digest) = (Decree(u64::from_le_bytes(*decree)), u64::from_le_bytes(*digest));
+        let decree = Decree(u64::from_le_bytes(*decree));
+        let digest = u64::from_le_bytes(*digest);
         Some(DigestRecord { decree, digest, since, scheme, basis })
     }
 }

@@ -103,7 +103,9 @@ struct Open {
 /// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`. Also returns a summary of the fields, and says
 /// whether the hash has left anything out. `None` if the brackets and quotes do not match.
 fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
-    let (mut open, mut rest, mut has_other_forms) = (Vec::<Open>::new(), json, false);
+    let mut open = Vec::<Open>::new();
+    let mut rest = json;
+    let mut has_other_forms = false;
     let mut fields = Fields::default();
     loop {
         rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
@@ -131,7 +133,8 @@ fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
             return rest.trim_ascii().is_empty().then_some((value, fields, has_other_forms));
         };
         if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
-            (parent.name, rest) = (Some(value), after);
+            parent.name = Some(value);
+            rest = after;
             fields.names |= 1 << (value >> 58);
             continue;
         }
@@ -176,11 +179,14 @@ const fn mix(hash: u64, more: u64) -> u64 {
 fn of_json(json: &[u8]) -> Option<u64> {
     // For each open JSON object: the hash of the input before the object, and the sum of its fields' hashes so far. `None` for an array.
     let mut open: Vec<Option<(u64, u64)>> = Vec::new();
-    let (mut hash, mut is_text, mut is_escaped) = (0, false, false);
+    let mut hash = 0;
+    let mut is_text = false;
+    let mut is_escaped = false;
     for &byte in json {
         hash = match byte {
             _ if is_text => {
-                (is_text, is_escaped) = (is_escaped || byte != b'"', !is_escaped && byte == b'\\');
+                is_text = is_escaped || byte != b'"';
+                is_escaped = !is_escaped && byte == b'\\';
                 mix(hash, byte.into())
             }
             b'{' | b'[' if open.len() == MAX_DEPTH => return None,

@@ -117,7 +117,8 @@ impl Keys {
         written: Time,
         time: Time,
     ) -> Option<Result<&[u8], NoAnswer>> {
-        let (now, written) = (self.clock(time), written.0.saturating_add(key.turned_back));
+        let now = self.clock(time);
+        let written = written.0.saturating_add(key.turned_back);
         match self.known.get(&key.hash).filter(|first| now < first.until) {
             Some(first) if first.contradicts(key.request, fingerprint) => Some(Err(NoAnswer::OtherCommand)),
             Some(first) => {

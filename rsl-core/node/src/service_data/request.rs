@@ -200,7 +200,9 @@ impl Kind {
         into.put_u8(if time.is_some() { byte | TIMED } else { byte });
         let numbers =
             time.map(|time| time.0).into_iter().chain(id.into_iter().flat_map(|id| [id.client, id.number]));
-        numbers.for_each(|number| into.put_u64_le(number));
+        for number in numbers {
+            into.put_u64_le(number);
+        }
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
             Kind::Version(version) => into.put_u64_le(version.into()),

@@ -48,7 +48,9 @@ impl Rules {
     /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is this build's
     /// version of the service.
     fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
-        let (mut first, mut rules, mut saved_by) = (vec![0; MAGIC.len()], Rules::default(), 0);
+        let mut first = vec![0; MAGIC.len()];
+        let mut rules = Rules::default();
+        let mut saved_by = 0;
         from.read_exact(&mut first)?;
         if first == SAVED_BY {
             saved_by = from.read_u32::<LE>()?;

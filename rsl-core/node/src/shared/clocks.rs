@@ -56,7 +56,8 @@ impl MajorityClock {
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
-        let (low, high) = (reached_by(quorum), reached_by(quorum.saturating_sub(own)));
+        let low = reached_by(quorum);
+        let high = reached_by(quorum.saturating_sub(own));
         (others.len() + own >= quorum).then_some(MajorityClock { low, high, latest: None, is_hearsay: false })
     }
 
@@ -125,9 +126,9 @@ impl LatestClock {
             self.agreed = Some((latest, now));
         }
         let after = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
-        match self.agreed.filter(|_| quorum > 1) {
-            Some((agreed, at)) => Some(latest.min(after(agreed, now.since(at) / MAX_GAIN))),
-            None => {
+        match self.agreed {
+            Some((agreed, at)) if quorum > 1 => Some(latest.min(after(agreed, now.since(at) / MAX_GAIN))),
+            _ => {
                 let reached = Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0]));
                 (latest <= after(reached, MAX_LEAD)).then_some(latest)
             }

@@ -198,7 +198,9 @@ impl ExecutionOrder {
     /// Handles the loss of the primary role by closing the request queue. Requests that have not reached the engine are aborted too, before
     /// the application is notified of the demotion [API-80] [API-105].
     fn demoted(&mut self, state: &NodeState) {
-        aborts(state.request_queue.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
+        for abort in aborts(state.request_queue.close(), Refused::NotPrimary) {
+            self.notify(abort);
+        }
         self.primary = false;
         self.is_recovered = false;
         state.progress.demoted();

@@ -60,12 +60,14 @@ impl ExecutionRecord {
                 cure_of_unreadable(&note.why).unwrap_or("see docs/RECOVERY.md#a-poison-command")
             );
         }
-        let failed = note.unfinished.filter(|_| !note.why.is_empty());
+        let failed = if note.why.is_empty() { None } else { note.unfinished };
         self.failed_at.store(failed.map_or(0, |unfinished| unfinished.decree.0), SeqCst);
         self.is_starting.store(true, SeqCst);
-        [&self.applied, &self.written].into_iter().for_each(|decree| decree.store(note.applied.0, SeqCst));
-        let (directory, is_tracing) =
-            (Some((Arc::clone(disk), directory.to_owned())), note.is_starting || note.unfinished.is_some());
+        for decree in [&self.applied, &self.written] {
+            decree.store(note.applied.0, SeqCst);
+        }
+        let directory = Some((Arc::clone(disk), directory.to_owned()));
+        let is_tracing = note.is_starting || note.unfinished.is_some();
         *self.file.lock() = NoteFile { directory, file: None, note, is_tracing };
     }
 
@@ -96,10 +98,14 @@ impl ExecutionRecord {
     /// Called before the application gets a batch. Returns whether the position of each command must be [written to the file](Self::note)
     /// before that command is applied.
     pub(crate) fn begin(&self, decree: Decree) -> bool {
-        let Some(mut file) = self.is_watching().then(|| self.file.lock()).filter(|_| self.is_watching())
-        else {
+        if !self.is_watching() {
             return false;
-        };
+        }
+        let mut file = self.file.lock();
+        // The watch may have ended during the wait for the lock.
+        if !self.is_watching() {
+            return false;
+        }
         if !std::mem::replace(&mut file.note.is_starting, true) {
             self.write(&mut file, false);
         }
@@ -141,7 +147,8 @@ impl ExecutionRecord {
     /// Durably records the command in which the application has failed, and stops further writes of the file.
     pub(crate) fn fail(&self, unfinished: Unfinished, why: &str) {
         let mut file = self.file.lock();
-        (file.note.unfinished, file.note.why) = (Some(unfinished), why.chars().take(4096).collect());
+        file.note.unfinished = Some(unfinished);
+        file.note.why = why.chars().take(4096).collect();
         self.write(&mut file, true);
         file.directory = None;
     }
@@ -149,7 +156,8 @@ impl ExecutionRecord {
     /// Writes the last applied decree to the file. Also ends the startup phase, once the replica has executed the log that it had at
     /// startup, and any command that it left unfinished before the restart.
     pub(crate) fn write_progress(&self, progress: &Progress) {
-        let (mut file, executed) = (self.file.lock(), progress.finished());
+        let mut file = self.file.lock();
+        let executed = progress.finished();
         let is_through = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
@@ -168,8 +176,11 @@ impl ExecutionRecord {
     /// check of the files may hang while holding that lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
-            self.has_news().then(|| self.write(&mut file, false));
-            (file.directory, file.file) = (None, None);
+            if self.has_news() {
+                self.write(&mut file, false);
+            }
+            file.directory = None;
+            file.file = None;
         }
     }
 

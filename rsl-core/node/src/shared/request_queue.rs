@@ -211,7 +211,8 @@ impl RequestQueue {
     /// Accepts all of these requests, or none. The queue limit treats them as one request.
     pub fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let lens = || requests.iter().map(|(payload, _)| payload.len() as u64);
-        let (size, mut state) = (lens().map(|len| len + OVERHEAD).sum::<u64>(), self.state.lock());
+        let size = lens().map(|len| len + OVERHEAD).sum::<u64>();
+        let mut state = self.state.lock();
         if lens().any(|len| len == 0 || !self.fits(&state, len)) {
             return Err(Refused::InvalidParameter);
         }
@@ -261,7 +262,8 @@ impl RequestQueue {
 
     /// Accepts a request that is forwarded to the primary. The replica may have any role.
     pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
-        let (len, mut state) = (write.payload.len() as u64, self.state.lock());
+        let len = write.payload.len() as u64;
+        let mut state = self.state.lock();
         self.check_forward(&state, len)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
         state.forwards.push(write);

@@ -22,7 +22,8 @@ impl ServiceState {
 
     /// Returns the set's version while a rollback to that version must remain possible, and `None` otherwise [V7-63].
     pub(crate) fn way_back(&self) -> Option<u32> {
-        let (own, applied) = (self.traits.get()?.version, self.applied.lock());
+        let own = self.traits.get()?.version;
+        let applied = self.applied.lock();
         (own > applied.rules.version || applied.agreement.is_disputed()).then_some(applied.rules.version)
     }
 

@@ -73,7 +73,8 @@ impl Stored {
 
     /// Checks the position that the application reports as durable, because the log before that position may then be deleted.
     pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
-        let (said, given) = (said.unwrap_or_default(), Decree(self.given.load(Ordering::Relaxed)));
+        let said = said.unwrap_or_default();
+        let given = Decree(self.given.load(Ordering::Relaxed));
         if said.is_loading() {
             return Err(io::Error::other("its stored position says that a load has not ended"));
         } else if said.decree < given {

@@ -72,15 +72,19 @@ pub(super) fn open(
     let (directory, recovered) = journal.with_earlier_runs(|earlier| {
         open_after(start, Some(earlier)).map(|directory| (directory, earlier.take_recovered()))
     })?;
-    recovered.into_iter().for_each(|key| journal.end_run(key));
+    for key in recovered {
+        journal.end_run(key);
+    }
     Ok(directory)
 }
 
 /// Opens the data directory, and recovers its log entries from the journal. If the journal is damaged and repairs are allowed, the replica
 /// fetches those entries from the other members instead.
 fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
-    let (disk, id) = (start.disk, start.node.id);
-    let (working, add_member_id) = (start.working_dir, start.add_member_id);
+    let disk = start.disk;
+    let id = start.node.id;
+    let working = start.working_dir;
+    let add_member_id = start.add_member_id;
     let mut open =
         || Directory::open_after(Arc::clone(disk), working, id, add_member_id, earlier.as_deref_mut());
     let error = match open() {

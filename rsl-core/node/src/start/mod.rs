@@ -287,7 +287,8 @@ fn log_notes(notes: &[Note], is_first: bool) {
 fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
     let ids =
         |set: &MemberSet| -> BTreeSet<String> { set.nodes.iter().map(|node| node.id.to_string()).collect() };
-    let (given, members) = (ids(given), ids(&found.members));
+    let given = ids(given);
+    let members = ids(&found.members);
     if given != members {
         tracing::warn!(
             ?given,
@@ -305,7 +306,8 @@ pub(crate) fn random_bytes(random: &mut dyn FnMut() -> u64) -> [u8; 16] {
 impl NodeState {
     /// Publishes the state that was restored at startup, and the protocol version with which the replica starts.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
-        let (progress, recovered) = (&self.progress, &started.recovered);
+        let progress = &self.progress;
+        let recovered = &started.recovered;
         let is_under_repair =
             self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
         self.service.execution_record.set_end_of_start(recovered.accepted.decree());

@@ -27,7 +27,9 @@ pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), 
     if !start.has_identity {
         return Ok(());
     }
-    directory.take_over().map_err(failed)?.iter().for_each(|takeover| tracing::warn!("{takeover}"));
+    for takeover in directory.take_over().map_err(failed)? {
+        tracing::warn!("{takeover}");
+    }
     Ok(())
 }
 
@@ -42,9 +44,12 @@ pub(crate) fn open_identity(
     found: IdentityAtStart,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<DirectoryRecord, StartError> {
-    let (node, path) = (start.node, directory.path().join(IDENTITY_FILE));
-    let (disk, failed) = (&**directory.disk(), |source| DirectoryError::Io { path: path.clone(), source });
-    let (mut lineage, is_lost) = (None, matches!(found, IdentityAtStart::Damaged(_)));
+    let node = start.node;
+    let path = directory.path().join(IDENTITY_FILE);
+    let disk = &**directory.disk();
+    let failed = |source| DirectoryError::Io { path: path.clone(), source };
+    let mut lineage = None;
+    let is_lost = matches!(found, IdentityAtStart::Damaged(_));
     let known = match found {
         IdentityAtStart::Absent => None,
         IdentityAtStart::NewSet(_) => {
@@ -64,7 +69,8 @@ pub(crate) fn open_identity(
     // The directory counts as empty if it belonged to another member, and a script has deleted that member's history.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
-    let Some(mut record) = known.filter(|_| !is_reused) else {
+    let own_record = if is_reused { None } else { known };
+    let Some(mut record) = own_record else {
         let file = current(random_directory_id(random));
         let files = Listing::read(disk, directory.path()).map_err(failed)?;
         let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
@@ -83,7 +89,8 @@ pub(crate) fn open_identity(
         write_identity(directory, &record);
         return Ok(record);
     };
-    let (known, was_cleaned) = (record.identity, record.past.is_cleaned);
+    let known = record.identity;
+    let was_cleaned = record.past.is_cleaned;
     // Detect that `ChangeReplicaSet` has added this member to an existing configuration. The member never voted in that configuration, so
     // it cannot have lost a promise.
     let is_named = |configuration: &Configuration| {
@@ -100,7 +107,8 @@ pub(crate) fn open_identity(
             known.member
         );
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
-        (record.generation, record.members) = (0, Vec::new());
+        record.generation = 0;
+        record.members = Vec::new();
         directory.write_record(&record).map_err(failed)?;
         return Ok(record);
     } else if known.member != node.id {
@@ -118,12 +126,14 @@ pub(crate) fn open_identity(
         // that the directory came from another member.
         directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
-        (record.generation, record.members) = (0, Vec::new());
+        record.generation = 0;
+        record.members = Vec::new();
         directory.write_record(&record).map_err(failed)?;
         return Ok(record);
     }
     let mut file = current(known.directory);
-    (file.claim, file.settled_at) = (known.claim, known.settled_at);
+    file.claim = known.claim;
+    file.settled_at = known.settled_at;
     if file != known {
         tracing::warn!(
             directory = %directory.path().display(),
@@ -196,7 +206,7 @@ pub(crate) fn check_list(
     record: &mut DirectoryRecord,
 ) -> Result<GivenList, StartError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
-    let given = start.members.filter(|_| record.past.voted_in <= 1);
+    let given = if record.past.voted_in <= 1 { start.members } else { None };
     let recorded = &record.past.list;
     let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
     else {

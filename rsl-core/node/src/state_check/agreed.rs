@@ -123,7 +123,10 @@ impl Agreement {
     }
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
-        let record = self.contradicted.filter(|_| !self.is_chosen)?;
+        let record = self.contradicted?;
+        if self.is_chosen {
+            return None;
+        }
         // A mismatch with an older build's digest does not stop a newer build. If this build is not newer, the mismatch comes from a newer
         // build that wrote the store and was then rolled back. In that case the member stops.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
@@ -138,7 +141,10 @@ impl Agreement {
         }
         match record.basis {
             Basis::OlderBuild(_) => self.objection = Some(record),
-            Basis::Majority | Basis::Operator => (self.expected, self.objection) = (Some(record), None),
+            Basis::Majority | Basis::Operator => {
+                self.expected = Some(record);
+                self.objection = None;
+            }
         }
     }
 
@@ -244,7 +250,9 @@ impl Agreement {
         // A new way to compute the digest does not repair a state.
         let record = stored.record.filter(|record| stored.is_certain || self.is_bound_by(*record))?;
         if stored.is_contradicted {
-            (self.contradicted, self.is_inherited, self.is_certain) = (Some(record), true, stored.is_certain);
+            self.contradicted = Some(record);
+            self.is_inherited = true;
+            self.is_certain = stored.is_certain;
             return None;
         }
         self.expect(record);

@@ -43,7 +43,9 @@ impl Checksums {
     pub(crate) fn resume(sums: &[(Decree, u64)]) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(sums.first().map_or(Decree::ZERO, |(decree, _)| *decree));
-        sums.iter().skip(1).for_each(|(decree, sum)| checksums.keep(*decree, *sum));
+        for (decree, sum) in sums.iter().skip(1) {
+            checksums.keep(*decree, *sum);
+        }
         checksums
     }
 

@@ -72,14 +72,18 @@ impl CommandChecksums {
     }
 
     fn after(&self, at: Position) -> Option<u32> {
-        let last = self.count(at).checked_sub(1).filter(|_| at.decree <= self.reached)?;
+        let last = self.count(at).checked_sub(1)?;
+        if at.decree > self.reached {
+            return None;
+        }
         Some(self.entries[last].2)
     }
 
     /// The running checksums at both ends of a span and at equal steps between them. Empty if the checksums for any part of the span are
     /// not available.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
-        let (first, end) = (self.count(from), self.count(to));
+        let first = self.count(from);
+        let end = self.count(to);
         let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(SAMPLE_PARTS).max(1));
         let between = steps.map(|place| self.entries[place].position()).filter(|at| *at < to);
         let all = [from].into_iter().chain(between).chain([to]);

@@ -26,9 +26,11 @@ impl DigestSchedule {
     /// Records how long the last digest took. If its sequence number `number` is new, also records `now` as the time at which it finished.
     pub(crate) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
         if number > self.number {
-            (self.number, self.since) = (number, now);
+            self.number = number;
+            self.since = now;
         }
-        (self.took, self.now) = (took, now);
+        self.took = took;
+        self.now = now;
     }
 
     /// Whether the time since the last digest is at least `times` times that digest's duration.

@@ -271,7 +271,8 @@ impl Acceptor {
     /// Forgets the ballots, votes and answers of the previous configuration.
     pub(super) fn configuration_changed(&mut self) {
         self.highest_seen = Ballot::EMPTY;
-        (self.received_at, self.acknowledged_at) = (None, None);
+        self.received_at = None;
+        self.acknowledged_at = None;
         self.cache.clear();
         self.questions.clear();
     }

@@ -178,7 +178,9 @@ impl Engine {
                 match self.learner.take_vote(&self.cx, &self.window, vote) {
                     Ok(taken) if taken.is_empty() => Learned::Continue,
                     Ok(taken) => {
-                        taken.into_iter().for_each(|vote| self.accept(vote, None));
+                        for vote in taken {
+                            self.accept(vote, None);
+                        }
                         // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep fetching.
                         if self.must_relearn() {
                             Learned::Continue

@@ -201,7 +201,7 @@ impl Checkpointing {
     /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled or waits for a retry.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
-        self.save_at().into_iter().chain(self.ordered).min().filter(|_| self.allowed && !waits)
+        if self.allowed && !waits { self.save_at().into_iter().chain(self.ordered).min() } else { None }
     }
 
     pub(super) fn is_saving(&self) -> bool {
@@ -463,14 +463,18 @@ impl Checkpointing {
     pub(super) fn end_save(&mut self, cx: &Context, outcome: SaveOutcome) -> Option<CheckpointInfo> {
         self.saving.pop_front();
         let began = std::mem::replace(&mut self.saving_since, cx.now);
-        (self.is_aside, self.gives_turn_back) = (false, std::mem::take(&mut self.has_turn));
+        self.is_aside = false;
+        self.gives_turn_back = std::mem::take(&mut self.has_turn);
         match outcome {
             SaveOutcome::Done { decree, size } => {
                 self.last_save = cx.now.since(began);
                 self.pending.take_if(|pending| pending.at <= decree);
                 return Some(CheckpointInfo { decree, size });
             }
-            SaveOutcome::Refused => (self.allowed, self.ordered) = (false, None),
+            SaveOutcome::Refused => {
+                self.allowed = false;
+                self.ordered = None;
+            }
             SaveOutcome::Failed => self.retry_at = Some(cx.now + SAVE_RETRY),
         }
         None

@@ -138,7 +138,8 @@ impl Claims {
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
         // Cap the backoff, so that the set recovers quickly if the report was correct and only a connection failed.
         let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
-        let (key, is_member) = ((member, subject), |(other, _)| cx.peers.contains_key(&other));
+        let key = (member, subject);
+        let is_member = |(other, _)| cx.peers.contains_key(&other);
         cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
         self.ignored.insert(key, Backoff { times, pause, until: cx.now + pause });
         // Do not alert the operator to refused votes or Prepares. They are normal while several candidates compete.

@@ -60,7 +60,9 @@ pub trait Consensus: Sized + Send {
         let mut core = Self::recover(settings, disk, seed, now);
         core.restore_votes(options.votes);
         core.restore_progress(options.progress);
-        options.majority_timeout.into_iter().for_each(|limit| core.set_majority_timeout(limit));
+        if let Some(limit) = options.majority_timeout {
+core.set_majority_timeout(limit);
+}
         core.step_down_in_place(options.steps_down_in_place);
         core
     }

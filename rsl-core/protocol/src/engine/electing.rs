@@ -310,7 +310,8 @@ impl Engine {
         );
         self.set_role(Role::Primary);
         self.proposer.begin_term(&self.cx, &mut self.out);
-        (self.heartbeats, self.pace) = (Heartbeats::default(), Pace::default());
+        self.heartbeats = Heartbeats::default();
+        self.pace = Pace::default();
         self.checkpoints.on_promotion(&self.cx);
         match self.proposer.reproposal(&self.cx, &self.window, freshest) {
             Ok(vote) => self.propose(vote, Proposal::default()),

@@ -54,7 +54,7 @@ impl Emitter {
     /// Sends a message. A message that reports this replica's state leaves only when the log records of that state are
     /// durable; see [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
     pub(super) fn send(&mut self, cx: &Context, to: Destination, message: Named) {
-        let after = cx.log.gate().filter(|_| message.traits().waits_for_log);
+        let after = if message.traits().waits_for_log { cx.log.gate() } else { None };
         self.send_after(to, message, after);
     }
 

@@ -181,7 +181,9 @@ impl Forwarder {
 
     fn arrived(&mut self, number: u64) {
         let earlier = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.has_arrived);
-        earlier.for_each(|(_, batch)| batch.has_arrived = true);
+        for (_, batch) in earlier {
+            batch.has_arrived = true;
+        }
     }
 
     /// Schedules an immediate resend of the unconfirmed batches. Called when the connection to the primary has closed.
@@ -301,7 +303,9 @@ impl Forwarder {
         while let Some(number) = self.sent.keys().next_back().copied().filter(|number| *number > last) {
             RareBranch::ForwardTakenBack.reached();
             let writes = self.remove(number).into_iter().rev().filter_map(|(write, _)| write);
-            writes.for_each(|write| self.waiting.push_front(write));
+            for write in writes {
+                self.waiting.push_front(write);
+            }
         }
     }
 
@@ -425,7 +429,9 @@ impl Forwarder {
         }
         for batch in self.sent.values_mut().rev().take_while(|batch| batch.checksums.is_empty()) {
             batch.checksums.extend(batch.payloads.iter().map(|payload| checksum(payload)));
-            batch.checksums.iter().for_each(|checksum| self.occurrences.entry(*checksum).or_default().0 += 1);
+            for checksum in &batch.checksums {
+                self.occurrences.entry(*checksum).or_default().0 += 1;
+            }
         }
         for request in requests {
             if let Some((_, seen)) = self.occurrences.get_mut(&checksum(request)) {

@@ -217,7 +217,7 @@ impl Handover {
     /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing is recorded if the automatic
     /// choice of a primary (`spread_primary`) is this replica anyway.
     pub(super) fn on_named(&mut self, cx: &Context) {
-        self.named_at = Some(cx.now).filter(|_| !is_spread_primary(cx));
+        self.named_at = (!is_spread_primary(cx)).then_some(cx.now);
     }
 
     /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary. This primary refuses if it is

@@ -50,7 +50,8 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// Records that the decrees up to `passed` were announced as chosen in a newly proposed vote.
     pub(super) const fn proposed(&mut self, passed: Decree) {
-        (self.told, self.tells_at) = (passed, None);
+        self.told = passed;
+        self.tells_at = None;
     }
 
     pub(super) const fn last_sent(&self) -> Instant {
@@ -96,7 +97,8 @@ impl Heartbeats {
         lease_until: Instant,
     ) -> bool {
         let Some(subscriber) = self.subscribers.get_mut(&member) else { return false };
-        (subscriber.heard_at, subscriber.durable_decree) = (cx.now, response.durable_decree);
+        subscriber.heard_at = cx.now;
+        subscriber.durable_decree = response.durable_decree;
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
         // If the members' settings differ, the shortest heartbeat period applies.
         if let Some(period) = response.period {
@@ -105,7 +107,8 @@ impl Heartbeats {
         if !response.wants_to_save {
             self.saver.take_if(|saver| *saver == member);
         } else if self.saver.is_none() {
-            (self.saver, self.next_at) = (Some(member), cx.now);
+            self.saver = Some(member);
+            self.next_at = cx.now;
         }
         true
     }
@@ -126,7 +129,9 @@ impl Heartbeats {
     }
 
     pub(super) fn forget_leases(&mut self) {
-        self.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
+        for known in self.subscribers.values_mut() {
+            known.lease_until = Instant(0);
+        }
     }
 
     /// Makes the next heartbeat due at once, because the primary has new information for the members that receive heartbeats.
@@ -159,7 +164,8 @@ impl Heartbeats {
         is_idle: bool,
         asks_for_lease: bool,
     ) {
-        let (now, lately) = (cx.now, cx.lately());
+        let now = cx.now;
+        let lately = cx.lately();
         self.subscribers.retain(|_, known| now.since(known.heard_at) < lately);
         self.saver.take_if(|saver| !self.subscribers.contains_key(saver));
         self.last = now.max(Instant(self.last.0 + 1));
@@ -199,7 +205,8 @@ impl Heartbeats {
             }
         }
         if is_due {
-            (*told, *tells_at) = (passed, None);
+            *told = passed;
+            *tells_at = None;
         }
     }
 }

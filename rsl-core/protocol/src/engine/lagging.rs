@@ -130,9 +130,12 @@ impl LaggingMembers {
 
     /// Stops keeping old log files for any lagging member that needs more than `limit` bytes of them.
     fn give_up(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing, limit: u64) {
-        let (log, own) = (&cx.log, needed_by_restart(cx, checkpoints));
+        let log = &cx.log;
+        let own = needed_by_restart(cx, checkpoints);
         let lost = self.needs.extract_if(.., |_, needs| log.len_between(*needs, own) > limit);
-        lost.for_each(|(member, _)| out.report(Report::CannotGain(member)));
+        for (member, _) in lost {
+            out.report(Report::CannotGain(member));
+        }
     }
 }
 

@@ -120,7 +120,9 @@ impl Leadership {
     pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             self.attempt_promotion(cx, patience);
-            self.promotion.iter_mut().for_each(|promotion| promotion.is_asked = true);
+            if let Some(promotion) = &mut self.promotion {
+                promotion.is_asked = true;
+            }
         }
     }
 
@@ -166,7 +168,9 @@ impl Leadership {
         self.promotion.take_if(|promotion| promotion.until <= cx.now);
         if self.promotion.as_ref().is_some_and(|promotion| promotion.again_at <= cx.now) {
             let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
-            self.promotion.iter_mut().for_each(|promotion| promotion.again_at = again_at);
+            if let Some(promotion) = &mut self.promotion {
+                promotion.again_at = again_at;
+            }
             self.is_forced = true;
         }
     }
@@ -223,7 +227,8 @@ impl Leadership {
     /// Stops the periodic status queries while a fetch runs. Also forgets the pending `CanBecomePrimary` question to the application,
     /// because the answer would be out of date after the fetch.
     pub(super) const fn suspend_rounds(&mut self) {
-        (self.question, self.status_round_at) = (None, None);
+        self.question = None;
+        self.status_round_at = None;
     }
 
     /// After a failed fetch, resumes asking the other members for their status at the normal interval.

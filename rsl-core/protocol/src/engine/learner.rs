@@ -215,7 +215,8 @@ impl Learner {
 
     /// Records a member's status reply for this round. `learn` is the address of the member's learn port.
     pub(super) fn note_answer(&mut self, cx: &Context, learn: SocketAddrV4, response: &StatusResponse) {
-        let (member, newest) = (response.header.member, cx.newest_in(&response.header));
+        let member = response.header.member;
+        let newest = cx.newest_in(&response.header);
         self.answers.insert(
             member,
             MemberStatus {
@@ -470,7 +471,8 @@ impl Learner {
 /// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no later checkpoint and a log that
 /// lacks only decree 0, the fetch starts at decree 1. That is safe, because the entry of decree 0 is always empty [HARD-397].
 fn asks_from(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
-    let (log, newest) = (&source.log, source.newest);
+    let log = &source.log;
+    let newest = source.newest;
     // With pipelining, the source's log may count as newer although it ends at this replica's last committed decree. Do not start fetching
     // beyond the end of that log.
     let from = if newest.is_linked {

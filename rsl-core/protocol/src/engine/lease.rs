@@ -36,7 +36,10 @@ impl Lease {
     /// Grants a lease in answer to the newest heartbeat, and returns its length. A length of zero also ends an earlier
     /// lease.
     pub(super) fn grant(&mut self, cx: &Context, is_asked: bool) -> Duration {
-        let length = cx.settings.read_lease.filter(|_| is_asked && cx.votes).unwrap_or_default();
+        let length = match cx.settings.read_lease {
+            Some(length) if is_asked && cx.votes => length,
+            _ => Duration::ZERO,
+        };
         self.granted_until = cx.now + length;
         length
     }

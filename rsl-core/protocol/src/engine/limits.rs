@@ -72,7 +72,10 @@ impl Limits {
             let others = table.iter().filter(|(key, _)| !is_member(**key));
             let is_full = others.clone().count() >= self.non_members;
             let least = others.min_by_key(|(_, entry)| worth(entry)).map(|(key, _)| *key);
-            let Some(least) = least.filter(|_| is_full) else { return };
+            let Some(least) = least else { return };
+            if !is_full {
+                return;
+            }
             table.remove(&least);
         }
     }

@@ -159,7 +159,8 @@ impl Pace {
             .flatten()
             .filter(|(_, known)| works(known))
             .max_by_key(|(_, known)| known.executed);
-        let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
+        let credit = self.brake.map_or(0, |brake| brake.credit);
+        let was_holding = self.holds_requests();
         self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
             // Keep throttling while requests are still held back. Releasing them all at once would put the lagging member far behind again.

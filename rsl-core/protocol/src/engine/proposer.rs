@@ -146,9 +146,13 @@ impl Proposer {
     /// ongoing transmission of a large message counts as progress. The primary also counts as waiting while queued requests need the set's
     /// identity to be persisted, because a hung disk never completes that write.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
-        let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
-        let since = self.waits_since().filter(|_| !cx.decides_alone());
-        let Some(since) = since.filter(|_| for_identity.is_none()) else { return for_identity };
+        let for_identity =
+            if self.has_queued_votes() && !cx.decides_alone() { self.awaits_identity } else { None };
+        let since = if cx.decides_alone() { None } else { self.waits_since() };
+        let Some(since) = since else { return for_identity };
+        if for_identity.is_some() {
+            return for_identity;
+        }
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
@@ -252,7 +256,9 @@ impl Proposer {
     /// Drops the state of the previous role, even if the replica enters the same role again.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.acks.clear();
-        (self.resend_at, self.is_stalled, self.is_slowed) = (None, false, false);
+        self.resend_at = None;
+        self.is_stalled = false;
+        self.is_slowed = false;
         if cx.role != Role::Primary {
             // Clear the flag, so that a deposed primary behaves like any other replica again [HARD-317].
             self.relinquishing = false;
@@ -264,7 +270,8 @@ impl Proposer {
     pub(super) fn begin_term(&mut self, cx: &Context, out: &mut Emitter) {
         self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
-        (self.chosen_at, self.taken) = (None, Taken::default());
+        self.chosen_at = None;
+        self.taken = Taken::default();
         self.placements.clear();
         self.fence = cx.accepted.decree().next();
         if !cx.execution_is_idle() {

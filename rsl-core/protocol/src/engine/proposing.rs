@@ -101,14 +101,17 @@ impl Engine {
     /// Chooses the voting member that can take over soonest, and announces it as this primary's successor. The announcement is sent before
     /// the vote with which this primary steps down [V7-57].
     fn name_successor(&mut self) {
-        let (cx, pace) = (&self.cx, &self.pace);
+        let cx = &self.cx;
+        let pace = &self.pace;
         let has_acknowledged = |member| {
             cx.peers.get(&member).and_then(|peer| peer.vote).is_some_and(|vote| vote.decree >= cx.passed)
         };
         let candidates = cx.voters().filter(|member| cx.follows(*member));
         let best =
             candidates.min_by_key(|member| (!pace.is_near(*member), !has_acknowledged(*member), *member));
-        if let Some(member) = best.filter(|_| cx.voting_peers > 1) {
+        if cx.voting_peers > 1
+            && let Some(member) = best
+        {
             self.out.send(cx, Destination::AllPeers, Named::Successor(cx.term_header(), member));
         }
     }
@@ -283,7 +286,8 @@ impl Engine {
     }
 
     fn send_heartbeats(&mut self) {
-        let (is_idle, asks_for_lease) = (self.needs_no_vote(), self.asks_for_lease());
+        let is_idle = self.needs_no_vote();
+        let asks_for_lease = self.asks_for_lease();
         self.heartbeats.broadcast(&self.cx, &mut self.out, &self.proposer, is_idle, asks_for_lease);
         if self.handover.is_catching_up() {
             self.heartbeats.repeat_within(REPORT_INTERVAL);
@@ -348,9 +352,10 @@ impl Engine {
 
     /// Returns the expiry of this primary's lease, or `None` if it holds no lease. Until then, no other primary can commit a vote.
     pub(super) fn lease_until(&self) -> Option<Instant> {
-        let length = self.cx.settings.read_lease.filter(|_| {
-            self.asks_for_lease() && self.proposer.is_established(&self.cx) && !self.cx.stopped
-        })?;
+        let length = self.cx.settings.read_lease?;
+        if !self.asks_for_lease() || !self.proposer.is_established(&self.cx) || self.cx.stopped {
+            return None;
+        }
         majority_lease(&self.cx, &self.heartbeats, length)
     }
 }

@@ -116,8 +116,11 @@ impl ReadIndex {
         if self.may_ask(cx) && self.query_is_due(cx) {
             self.start_round(cx, out, proposer);
         }
-        let (others_needed, follows) = (cx.others_needed(), follows_votes(cx));
-        let (now, passed, configuration) = (cx.now, cx.passed, cx.configuration.number);
+        let others_needed = cx.others_needed();
+        let follows = follows_votes(cx);
+        let now = cx.now;
+        let passed = cx.passed;
+        let configuration = cx.configuration.number;
         let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
             // A configuration change invalidates the read index query, because the new members may have committed later decrees.
@@ -207,7 +210,9 @@ impl ReadIndex {
         if first.is_empty() && !cx.decides_alone() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        first.into_iter().for_each(|member| send_query(cx, out, number, Destination::Peer(member)));
+        for member in first {
+            send_query(cx, out, number, Destination::Peer(member));
+        }
     }
 
     /// Returns just enough of the fastest members to form a majority with this replica, or an empty list if all members should be queried.

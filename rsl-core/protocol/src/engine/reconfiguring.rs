@@ -26,7 +26,8 @@ impl Engine {
         else {
             return;
         };
-        (self.cx.configuration, self.cx.accepted) = (configuration, first);
+        self.cx.configuration = configuration;
+        self.cx.accepted = first;
         self.membership.on_founded(&self.cx);
         self.checkpoints.install_first();
         self.out.apply(Apply::MembersPersisted);
@@ -97,9 +98,9 @@ impl Engine {
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
         // Start retaining log files for the added members now. Waiting for their first status query would be too late, because they send it
         // only once they have a checkpoint.
-        added
-            .into_iter()
-            .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
+        for member in added {
+            self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO);
+        }
         self.cx.configuration = next;
         let primary = self.cx.accepted.ballot().member;
         self.lease.configuration_changed(&self.cx);

@@ -38,7 +38,7 @@ impl Subscription {
 
     /// Returns the newest heartbeat of the current term, and its arrival time.
     pub(super) fn last_heartbeat(&self, cx: &Context) -> Option<(Heartbeat, Instant)> {
-        self.heartbeat.filter(|_| self.term == cx.term())
+        if self.term == cx.term() { self.heartbeat } else { None }
     }
 
     /// Records a heartbeat of the current term. Returns false if the heartbeat is stale or a duplicate.

@@ -50,8 +50,11 @@ impl Engine {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
         self.out.swap(&mut output.effects);
-        let (before, mut deferred) = (Snapshot::of(self), std::mem::take(&mut self.deferred));
-        events.drain(..).for_each(|event| self.take_event(event, &mut deferred));
+        let before = Snapshot::of(self);
+        let mut deferred = std::mem::take(&mut self.deferred);
+        for event in events.drain(..) {
+            self.take_event(event, &mut deferred);
+        }
         self.on_messages(&mut deferred.messages);
         self.deferred = deferred;
         self.run_reads();
@@ -199,17 +202,19 @@ impl Engine {
     fn send_again(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.moved_at = None;
-        let (cx, to) = (&self.cx, Destination::Peer(member));
+        let cx = &self.cx;
+        let to = Destination::Peer(member);
         if cx.role == Role::Primary {
             // Without these, the member would not recognize its own requests in the votes [V7-43].
             for placement in self.proposer.unacknowledged_placements(member) {
                 self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement.clone()));
             }
         }
-        let vote = self.proposer.unacknowledged_by(member).filter(|_| cx.role == Role::Primary);
+        let vote = if cx.role == Role::Primary { self.proposer.unacknowledged_by(member) } else { None };
         if let Some(vote) = vote {
             RareBranch::SentAgain.reached();
-            self.out.send_after(to, Named::Vote(vote.clone()), cx.log.gate().filter(|_| cx.decides_alone()));
+            let after = if cx.decides_alone() { cx.log.gate() } else { None };
+            self.out.send_after(to, Named::Vote(vote.clone()), after);
         }
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {
             self.out.send(cx, to, Named::Prepare(prepare.clone()));
@@ -361,7 +366,7 @@ impl Engine {
             Role::Secondary => self.leadership.election_deadline(),
             Role::Preparing => self.leadership.candidacy_deadline(),
             Role::Primary => {
-                let empty_vote = self.empty_vote_at().filter(|_| !self.has_log_backlog());
+                let empty_vote = if self.has_log_backlog() { None } else { self.empty_vote_at() };
                 let quorum_check = self.leadership.quorum_check_at(&self.cx, &self.proposer);
                 earliest([quorum_check, self.progress_check_at(), empty_vote])
             }

@@ -84,7 +84,8 @@ impl Newest {
     /// Returns true if a log that ends with `self` is less up to date than a log that ends with `other`. A member must not help elect a
     /// candidate whose log is behind its own [V7-16].
     pub(super) fn is_behind(&self, other: &Newest) -> bool {
-        let (own, other_position) = (&self.position, &other.position);
+        let own = &self.position;
+        let other_position = &other.position;
         if self.is_linked && other.is_linked {
             (own.ballot, own.decree) < (other_position.ballot, other_position.decree)
         } else {
@@ -147,7 +148,8 @@ impl LogWindow {
 
     /// Classifies a received vote by its position relative to the local log [PROTO-77..79] [V7-12].
     pub(super) fn place_of(&self, cx: &Context, vote: &Vote) -> Place {
-        let (position, current) = (vote.position(), cx.accepted.position());
+        let position = vote.position();
+        let current = cx.accepted.position();
         if !vote.is_linked() {
             return if position.is_lower(&current) || cx.accepted.is_linked() {
                 Place::Old
@@ -256,7 +258,8 @@ impl LogWindow {
 
 /// Returns true if `vote` is pipelined (version 7) and overwrites values that this replica has accepted.
 pub(super) fn replaces_values(cx: &Context, vote: &Vote) -> bool {
-    let (decree, newest) = (vote.decree(), cx.accepted.decree());
+    let decree = vote.decree();
+    let newest = cx.accepted.decree();
     vote.link().is_some()
         && cx.accepted.ballot() != Ballot::EMPTY
         && (decree < newest || (decree == newest && !vote.same_proposal(&cx.accepted)))

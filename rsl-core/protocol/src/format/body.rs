@@ -78,7 +78,8 @@ impl BodyLayout {
     #[must_use]
     pub const fn file_size(&self, data: u64) -> u64 {
         let Some(full) = self.block_data() else { return self.start.saturating_add(data) };
-        let (blocks, rest) = (data / full, data % full);
+        let blocks = data / full;
+        let rest = data % full;
         let last = if rest > 0 { rest + BLOCK_CHECKSUM } else { 0 };
         self.start.saturating_add(blocks.saturating_mul(self.block)).saturating_add(last)
     }
@@ -90,7 +91,8 @@ impl BodyLayout {
     pub const fn data_len(&self, size: u64) -> Result<u64, BodyError> {
         let Some(body) = size.checked_sub(self.start) else { return Err(BodyError::NoBody(size)) };
         let Some(full) = self.block_data() else { return Ok(body) };
-        let (blocks, rest) = (body / self.block, body % self.block);
+        let blocks = body / self.block;
+        let rest = body % self.block;
         match rest {
             0 => Ok(blocks * full),
             1..=BLOCK_CHECKSUM => Err(BodyError::ShortBlock(rest)),

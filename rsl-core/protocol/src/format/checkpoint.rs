@@ -149,7 +149,9 @@ impl CheckpointHeader {
         let initial_decree = Decree(reader.u64("initial decree")?);
         // A cookie in the replica's own log may be longer than a peer accepts [HARD-511].
         let members = Arc::new(reader.member_set(version, CookieLimit::OwnLog)?);
-        let (mut state_saved, mut size, mut block_size) = (true, 0, 0);
+        let mut state_saved = true;
+        let mut size = 0;
+        let mut block_size = 0;
         if version.has_string_ids() {
             state_saved = reader.u8("state flag")? != 0;
             size = reader.u64("file size")?;
@@ -198,10 +200,12 @@ impl CheckpointHeader {
 
     /// The size of all header fields that precede `next_vote`.
     fn fields_len(&self) -> u64 {
-        let Some(configuration) = self.configuration.as_ref().filter(|_| self.version.has_configuration())
-        else {
+        let Some(configuration) = self.configuration.as_ref() else {
             return 0;
         };
+        if !self.version.has_configuration() {
+            return 0;
+        }
         let id = self.version.member_id_size() as u64;
         let fixed = 2 + 4 + 8 + id + 8 + (4 + id) + 4 + 8;
         let fields = if self.version.has_string_ids() { V4_FIELDS } else { 0 };

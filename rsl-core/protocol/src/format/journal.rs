@@ -165,7 +165,8 @@ impl JournalBlock {
         let mut entries = Vec::new();
         while reader.offset() < bytes.len() {
             let key = JournalKey(reader.array("key")?);
-            let (log, offset) = (Decree(reader.u64("log")?), reader.u64("offset")?);
+            let log = Decree(reader.u64("log")?);
+            let offset = reader.u64("offset")?;
             let length = reader.u64("length")?;
             let start = reader.offset();
             reader.skip("bytes", length)?;

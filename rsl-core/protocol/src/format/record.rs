@@ -168,7 +168,8 @@ impl Record {
             return Err(incomplete);
         }
         let message = bytes.slice(..length);
-        let (expected, found) = (message_checksum(&message), raw.header.checksum);
+        let expected = message_checksum(&message);
+        let found = raw.header.checksum;
         if expected != found {
             return Err(RecordError::BadChecksum { expected, found });
         }

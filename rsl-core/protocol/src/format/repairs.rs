@@ -72,7 +72,9 @@ impl Repairs {
             put_member_id(*member, LAYOUT, out).expect("version 6 can encode every id")
         };
         out.put_u64_le(self.skips.len() as u64);
-        self.skips.iter().for_each(|skip| put_position(*skip, &mut out));
+        for skip in &self.skips {
+            put_position(*skip, &mut out);
+        }
         match &self.pending {
             None => out.put_u8(0),
             Some(Repair::TakeState(source)) => {
@@ -83,7 +85,9 @@ impl Repairs {
                 out.put_u8(2);
                 put_position(*position, &mut out);
                 out.put_u64_le(without.len() as u64);
-                without.iter().for_each(|member| put_member(member, &mut out));
+                for member in without.iter() {
+                    put_member(member, &mut out);
+                }
             }
         }
         let sum = checksum(&out);
@@ -95,7 +99,10 @@ impl Repairs {
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Repairs> {
         let (fields, sum) = bytes.split_last_chunk::<8>()?;
-        let rest = fields.strip_prefix(MAGIC).filter(|_| checksum(fields).to_le_bytes() == *sum)?;
+        let rest = fields.strip_prefix(MAGIC)?;
+        if checksum(fields).to_le_bytes() != *sum {
+            return None;
+        }
         Repairs::read(&mut Reader::new(&bytes.slice_ref(rest))).ok()
     }
 
@@ -165,7 +172,8 @@ impl ExecutionNote {
         let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();
         let index =
             self.unfinished.and_then(|at| at.index).map(|index| format!(".{index}")).unwrap_or_default();
-        let (applied, starting) = (self.applied.0, u8::from(self.is_starting));
+        let applied = self.applied.0;
+        let starting = u8::from(self.is_starting);
         format!("applied {applied:<20}\nstarting {starting}\nunfinished {:31}\n{}", decree + &index, self.why)
     }
 
@@ -175,8 +183,9 @@ impl ExecutionNote {
         let mut lines = text.splitn(4, '\n');
         let mut field =
             |name: &str| lines.next().and_then(|line| line.strip_prefix(name)).unwrap_or_default().trim();
-        let (applied, is_starting, at) =
-            (field("applied").parse().ok().map(Decree), field("starting") == "1", field("unfinished"));
+        let applied = field("applied").parse().ok().map(Decree);
+        let is_starting = field("starting") == "1";
+        let at = field("unfinished");
         let unfinished = match at.parse() {
             Ok(CommandPosition { decree, index }) => Some(Unfinished { decree, index: Some(index) }),
             Err(_) => at.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),

@@ -53,7 +53,8 @@ impl MemberId {
             if *found == 0 {
                 return Some(id);
             }
-            (*byte, id.length) = (*found, id.length + 1);
+            *byte = *found;
+            id.length += 1;
         }
         (field[MAX_MEMBER_ID] == 0).then_some(id)
     }

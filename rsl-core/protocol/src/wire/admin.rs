@@ -363,7 +363,9 @@ impl Request {
             }),
             Request::Copy { at_least, pause_ms, is_spare } => {
                 frame(if at_least.is_some() { 9 } else { 7 }, |out| {
-                    at_least.iter().for_each(|decree| out.put_u64_le(decree.0));
+                    if let Some(decree) = at_least {
+                        out.put_u64_le(decree.0);
+                    }
                     out.put_u32_le(*pause_ms);
                     out.put_u8((*is_spare).into());
                     Ok(())
@@ -493,7 +495,8 @@ impl Answer {
             4 => Answer::Failed(text(&mut reader)?),
             5 => Answer::File(reader.u64("length")?),
             6 => {
-                let (decree, configuration) = (Decree(reader.u64("decree")?), reader.u32("configuration")?);
+                let decree = Decree(reader.u64("decree")?);
+                let configuration = reader.u32("configuration")?;
                 let members = reader.member_set(LAYOUT, CookieLimit::OwnLog)?;
                 match reader.u32("version") {
                     Ok(version) => Answer::RolledBackState(decree, configuration, members, version),

@@ -218,7 +218,10 @@ impl Announcement {
     /// missing, damaged or unknown.
     #[must_use]
     pub fn find(message: &Message, bytes: &Bytes) -> Option<Announcement> {
-        let start = usize::try_from(message.encoded_len()).ok().filter(|_| Announcement::fits(message))?;
+        let start = usize::try_from(message.encoded_len()).ok()?;
+        if !Announcement::fits(message) {
+            return None;
+        }
         let rest = bytes.get(start..)?;
         let length = rest.strip_prefix(MAGIC)?.first_chunk::<2>()?;
         let length = u16::from_le_bytes(*length);
@@ -248,7 +251,8 @@ impl Announcement {
         let directory = DirectoryId::from_bytes(reader.array("directory id")?);
         let claim = read_claim(&mut reader)?;
         let ip = Ipv4Addr::from(reader.array::<4>("address")?);
-        let (rsl_port, learn_port) = (reader.u16("rsl port")?, reader.u16("learn port")?);
+        let rsl_port = reader.u16("rsl port")?;
+        let learn_port = reader.u16("learn port")?;
         let passed = reader.u64("passed decree").ok().map(Decree).filter(|&passed| passed != NOT_PASSED);
         let lane = reader.array("lane").ok().map(LaneAddress);
         let voting_status = match (reader.u64("generation"), reader.u64("decree").map(Decree)) {
@@ -285,7 +289,10 @@ impl Message {
             return parcel::encode_with_own_id(carrier);
         }
         let bytes = self.encode()?;
-        let Some(announcement) = announcement.filter(|_| Announcement::fits(self)) else { return Ok(bytes) };
+        let Some(announcement) = announcement else { return Ok(bytes) };
+        if !Announcement::fits(self) {
+            return Ok(bytes);
+        }
         let trailer = announcement.encode();
         let length = u32::try_from(bytes.len() + trailer.len());
         let length = length.expect("messages that carry a trailer are short");

@@ -61,7 +61,8 @@ static BYTES: [[u64; 256]; 8] = {
     let mut products = [[0; 256]; 8];
     let mut at = 0;
     while at < 8 * 256 {
-        let (row, byte) = (at / 256, at % 256);
+        let row = at / 256;
+        let byte = at % 256;
         let before = if row == 0 { byte as u64 } else { products[row - 1][byte] };
         products[row][byte] = multiply(before, POWERS[0]);
         at += 1;

@@ -206,7 +206,7 @@ pub fn put_member_id(id: MemberId, version: ProtocolVersion, out: &mut BytesMut)
         out.put_slice(id.as_bytes());
         out.put_bytes(0, 64 - id.as_bytes().len());
     } else {
-        let number = id.as_number().filter(|_| id.is_canonical_number());
+        let number = if id.is_canonical_number() { id.as_number() } else { None };
         out.put_u64_le(number.ok_or(EncodeError::IdNotNumeric { id, version })?);
     }
     Ok(())

@@ -99,7 +99,8 @@ pub(super) fn open_response(packed: StatusResponse) -> Named {
         Some(Numbered::Inquiry(number)) => {
             let doubt = packed.doubt();
             if doubt.is_some() {
-                (status.state, status.last_received_ago) = (INITIALIZING, 0);
+                status.state = INITIALIZING;
+                status.last_received_ago = 0;
             }
             Named::InquiryResponse(InquiryResponse { number, status, doubt })
         }

@@ -131,7 +131,8 @@ impl PacketDecoder {
         let mut packet = self.buffer.split_to(length);
         let mut found = [0; 8];
         found.swap_with_slice(&mut packet[CHECKSUM_AT..PACKET_HEADER_SIZE]);
-        let (found, expected) = (u64::from_le_bytes(found), checksum(&packet));
+        let found = u64::from_le_bytes(found);
+        let expected = checksum(&packet);
         if expected != found {
             return Err(DecodeError::BadChecksum { expected, found });
         }

@@ -227,7 +227,9 @@ impl<T: Field> Field for Vec<T> {
 
     fn put(&self, out: &mut BytesMut) {
         out.put_u64_le(self.len() as u64);
-        self.iter().for_each(|item| item.put(out));
+        for item in self {
+            item.put(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -259,7 +261,9 @@ impl<T: Field> Field for Option<T> {
 
     fn put(&self, out: &mut BytesMut) {
         out.put_u8(self.is_some().into());
-        self.iter().for_each(|value| value.put(out));
+        if let Some(value) = self {
+            value.put(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {

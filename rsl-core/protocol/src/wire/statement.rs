@@ -161,7 +161,8 @@ impl FromIterator<(Decree, u64)> for HistorySample {
     fn from_iter<I: IntoIterator<Item = (Decree, u64)>>(hashes: I) -> HistorySample {
         let mut sample = HistorySample::default();
         for (place, hash) in sample.hashes.iter_mut().zip(hashes) {
-            (*place, sample.len) = (hash, sample.len + 1);
+            *place = hash;
+            sample.len += 1;
         }
         sample
     }
@@ -182,7 +183,9 @@ impl Field for HistorySample {
 
     fn put(&self, out: &mut BytesMut) {
         (self.len as u64).put(out);
-        self.iter().for_each(|hash| hash.put(out));
+        for hash in self.iter() {
+            hash.put(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {

@@ -349,8 +349,8 @@ impl Vote {
         match (&self.0.reconfiguration, &other.0.reconfiguration) {
             (None, None) => self.0.encoded[self.0.requests_at..] == other.0.encoded[other.0.requests_at..],
             (Some(ours), Some(theirs)) => {
-                let (ours, theirs) =
-                    (encoded_members(ours, self.version()), encoded_members(theirs, other.version()));
+                let ours = encoded_members(ours, self.version());
+                let theirs = encoded_members(theirs, other.version());
                 ours.eq(theirs) && self.set_cookie() == other.set_cookie()
             }
             (None, Some(_)) | (Some(_), None) => false,

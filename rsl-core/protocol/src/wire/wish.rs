@@ -42,7 +42,8 @@ impl MemberSet {
             marks.clear();
         }
         let wanted = [&encoded(wanted)[..], &marks].concat();
-        let (sum, length) = (self.seal(number, &wanted), u32::try_from(wanted.len()).ok()?);
+        let sum = self.seal(number, &wanted);
+        let length = u32::try_from(wanted.len()).ok()?;
         let cookie = [&self.cookie[..], &wanted, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
         (cookie.len() <= MAX_MEMBER_SET_COOKIE)
             .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })

@@ -162,7 +162,8 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
         }
         return;
     }
-    let (next, ended) = (AtomicU64::new(options.seeds.start), AtomicBool::new(false));
+    let next = AtomicU64::new(options.seeds.start);
+    let ended = AtomicBool::new(false);
     let work = |done: mpsc::Sender<Outcome>| {
         while !ended.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -178,7 +179,8 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
             scope.spawn(|| work(done));
         }
         drop(done);
-        let (mut early, mut due) = (BTreeMap::new(), options.seeds.start);
+        let mut early = BTreeMap::new();
+        let mut due = options.seeds.start;
         for outcome in outcomes {
             early.insert(outcome.seed, outcome);
             while let Some(outcome) = early.remove(&due) {

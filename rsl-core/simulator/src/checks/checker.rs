@@ -328,7 +328,8 @@ impl Checker {
             self.check_return(node, key.configuration)?;
         }
         let facts = &mut self.facts[node];
-        (facts.has_voted, facts.owed) = (true, Decree::ZERO);
+        facts.has_voted = true;
+        facts.owed = Decree::ZERO;
         let value = facts.values.get(&(key.decree, key.ballot)).copied();
         let Some(value) = value else {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));

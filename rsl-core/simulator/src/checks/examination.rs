@@ -54,8 +54,11 @@ impl World<'_> {
     }
 
     fn set_task(&mut self, node: usize, task: Task) {
-        let (since, chosen) = (self.now, self.checker.history.last_chosen());
-        let (given_at, token, backlog) = (None, 0, usize::MAX);
+        let since = self.now;
+        let chosen = self.checker.history.last_chosen();
+        let given_at = None;
+        let token = 0;
+        let backlog = usize::MAX;
         self.phase = Phase::Examination(Examination { node, task, since, given_at, chosen, token, backlog });
     }
 
@@ -167,7 +170,9 @@ impl World<'_> {
         let interval =
             if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
         let is_due = given_at.is_none_or(|at| self.now.since(at) > interval);
-        if let Some(end) = self.end(node).filter(|_| is_due) {
+        if let Some(end) = self.end(node)
+            && is_due
+        {
             self.give_task(end, &mut examination)?;
         }
         self.phase = Phase::Examination(examination);

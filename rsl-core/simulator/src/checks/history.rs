@@ -197,7 +197,8 @@ impl History {
         let sole = self.majority(key.configuration) == 1;
         if let Some(known) = self.proposals.get_mut(&key) {
             if sole && known.abandoned && known.acks.is_empty() {
-                (known.value, known.bytes) = (value, bytes);
+                known.value = value;
+                known.bytes = bytes;
                 known.reconfigures = vote.reconfiguration().cloned();
                 known.abandoned = false;
             }
@@ -245,7 +246,8 @@ impl History {
         }
         self.links.insert(Link::to(vote), key);
         let reconfigures = vote.reconfiguration().cloned();
-        let (acks, forgotten) = (BTreeSet::new(), BTreeSet::new());
+        let acks = BTreeSet::new();
+        let forgotten = BTreeSet::new();
         let proposal = Proposal { value, bytes, before, reconfigures, acks, forgotten, abandoned: false };
         self.proposals.insert(key, proposal);
         Ok(())

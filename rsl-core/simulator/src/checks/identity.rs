@@ -49,9 +49,12 @@ impl World<'_> {
 
     /// Compares the identity that a node announces with that of the others.
     pub(crate) fn check_identity(&mut self, node: usize, settled: Option<SetId>) -> Check {
-        let Some(set) = settled.filter(|_| !self.is_restored(node) && !self.is_mixed_up()) else {
+        let Some(set) = settled else {
             return Ok(());
         };
+        if self.is_restored(node) || self.is_mixed_up() {
+            return Ok(());
+        }
         self.counts.settled += 1;
         if *self.set_identity.get_or_insert(set) != set {
             if !self.identity_is_lost {

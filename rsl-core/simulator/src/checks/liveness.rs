@@ -62,7 +62,9 @@ impl World<'_> {
         if let Some(process) = &mut self.nodes[node].process {
             process.fuse = None;
             self.lift(node);
-            if let Some(end) = self.end(node).filter(|_| self.is_draining(node)) {
+            if let Some(end) = self.end(node)
+                && self.is_draining(node)
+            {
                 self.drained(end);
             }
         }

@@ -85,7 +85,8 @@ impl World<'_> {
     }
 
     fn break_for_good(&mut self, node: usize) {
-        let (until, kind) = (self.now + LASTING_FAULT_DURATION, self.rng.below(9));
+        let until = self.now + LASTING_FAULT_DURATION;
+        let kind = self.rng.below(9);
         let conditions = &mut self.nodes[node].conditions;
         let what = match kind {
             0 => {
@@ -108,10 +109,11 @@ impl World<'_> {
                 "has an application that hangs"
             }
             5 => {
-                (conditions.gate_closed, conditions.unelectable) = (until, until);
-                self.end(node)
-                    .into_iter()
-                    .for_each(|end| self.command(end, Command::SetAcceptMessages(false)));
+                conditions.gate_closed = until;
+                conditions.unelectable = until;
+                if let Some(end) = self.end(node) {
+                    self.command(end, Command::SetAcceptMessages(false));
+                }
                 "has an application that declines everything"
             }
             6 => {
@@ -131,7 +133,8 @@ impl World<'_> {
 
     fn break_links(&mut self, node: usize, until: Instant) {
         let stop = self.rng.pick(&[Stop::Lose, Stop::Lose, Stop::Large, Stop::Transfers]);
-        let (share, is_mutual) = (self.rng.pick(&[500, 1000]), self.rng.chance(500));
+        let share = self.rng.pick(&[500, 1000]);
+        let is_mutual = self.rng.chance(500);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let outward = self.rng.chance(share);
             let inward = if is_mutual { outward } else { self.rng.chance(500) };

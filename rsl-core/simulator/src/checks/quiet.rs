@@ -91,10 +91,14 @@ impl World<'_> {
     }
 
     fn check_work(&self, Quiet { request_at, before, .. }: Quiet) -> Check {
-        let (now, length, settings) = (self.work_so_far(), self.length_of_part(), &self.plan.settings);
+        let now = self.work_so_far();
+        let length = self.length_of_part();
+        let settings = &self.plan.settings;
         let members = self.nodes.iter().filter(|node| node.process.is_some()).count() as u64;
-        let (digests, saves) = (now.digests - before.digests, now.saves - before.saves);
-        let (changes, decrees) = (now.changes - before.changes, now.decrees - before.decrees);
+        let digests = now.digests - before.digests;
+        let saves = now.saves - before.saves;
+        let changes = now.changes - before.changes;
+        let decrees = now.decrees - before.decrees;
         let interval = DIGEST_INTERVAL.max(self.plan.durations.digest / 2 * DIGEST_SHARE);
         let routine = request_at.map_or(0, |_| length.as_micros().div_ceil(interval.as_micros()));
         // Each checkpoint needs a digest, and so does each member that has started.

@@ -33,8 +33,11 @@ impl World<'_> {
             && let Named::Summary(_, summary) = Named::from(message.clone())
         {
             let witnesses = &mut self.nodes[from.node].witnesses;
-            let known =
-                witnesses.told.get(&to.node).map(|(.., has)| *has).filter(|_| witnesses.old.is_some());
+            let known = if witnesses.old.is_some() {
+                witnesses.told.get(&to.node).map(|(.., has)| *has)
+            } else {
+                None
+            };
             // The summaries of an old directory cannot reveal that it is old, so they only update the time.
             let has =
                 known.or(witnesses.old.map(|(_, has)| has)).unwrap_or((summary.generation, summary.held));

@@ -62,7 +62,7 @@ impl Node {
     }
 
     fn is_ready(&self, now: Instant) -> bool {
-        let process = self.process.as_ref().filter(|_| !self.has_stopped());
+        let process = if self.has_stopped() { None } else { self.process.as_ref() };
         process.is_some_and(|process| process.node.unready(process.clock.shows(now)).is_none())
     }
 
@@ -92,7 +92,8 @@ impl World<'_> {
 
     /// Adds the account of every machine to the log.
     pub(crate) fn explain_account(&mut self) {
-        let (nodes, now) = (&self.nodes, self.now);
+        let nodes = &self.nodes;
+        let now = self.now;
         let describe = |(index, node): (usize, &Node)| {
             let unready = node.process.as_ref().map(|process| process.node.unready(process.clock.shows(now)));
             let Seen { state, executed, loss, configuration, .. } = &node.seen;

@@ -202,12 +202,16 @@ impl World<'_> {
         }
         if self.is_healing_overdue() {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
-            self.nodes.iter().for_each(|node| node.disk.set_broken(false));
+            for node in &self.nodes {
+                node.disk.set_broken(false);
+            }
         }
         if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 && !self.course.is_calm {
             self.course.is_calm = true;
             self.network.heal();
-            (0..self.nodes.len()).for_each(|node| self.repair_machine(node));
+            for node in 0..self.nodes.len() {
+                self.repair_machine(node);
+            }
         }
         self.upgrade_where_needed();
         self.course.position = self.checker.population.planted.first().copied();
@@ -239,8 +243,8 @@ impl World<'_> {
                 && !(0..self.nodes.len()).any(is_open);
         } else if self.submit_special(start, b"") {
             self.course.token = self.requests;
-            (self.course.submitted_at, self.course.proposed) =
-                (Some(self.now), self.checker.history.last_proposed());
+            self.course.submitted_at = Some(self.now);
+            self.course.proposed = self.checker.history.last_proposed();
         }
         false
     }
@@ -249,7 +253,8 @@ impl World<'_> {
         if self.course.submitted_at.is_some() {
             return self.are_all_working();
         }
-        let (node, source) = (self.rng.index(self.plan.initial), self.rng.index(self.plan.initial));
+        let node = self.rng.index(self.plan.initial);
+        let source = self.rng.index(self.plan.initial);
         // No member has a state to give before the first request is executed.
         if self.checker.acknowledged() > 0 && self.order(node, Order::TakeState(member(source))) {
             self.course.submitted_at = Some(self.now);
@@ -300,7 +305,7 @@ impl World<'_> {
                     && (other == node || pending == Some(Repair::TakeState(member(other))))
             });
             let source = (0..all.len()).find(|source| *source != node && !has_stopped(all[*source]));
-            if let Some(source) = source.filter(|_| is_stuck) {
+            if is_stuck && let Some(source) = source {
                 self.order(node, Order::TakeState(member(source)));
             }
             return false;
@@ -340,7 +345,8 @@ impl World<'_> {
     /// The position of the poison command at which a member has failed, as its directory records it.
     fn has_ended_at(&self, node: usize) -> Option<Position> {
         let note = read_execution(&*self.disk_of(node), Path::new(DIRECTORY)).ok()?;
-        let (unfinished, why) = (note.unfinished?, note.why);
+        let unfinished = note.unfinished?;
+        let why = note.why;
         Some(Position { decree: unfinished.decree, index: unfinished.index? }).filter(|_| why == "poison")
     }
 
@@ -374,7 +380,9 @@ impl World<'_> {
         let members = 0..self.plan.initial;
         let ended: Vec<(usize, Position)> =
             members.clone().filter_map(|node| Some((node, self.has_ended_at(node)?))).collect();
-        if let Some((_, position)) = ended.first().filter(|_| self.course.position.is_none()) {
+        if let Some((_, position)) = ended.first()
+            && self.course.position.is_none()
+        {
             self.checker.population.planted.insert(*position);
             self.course.since = self.now;
         }
@@ -398,9 +406,9 @@ impl World<'_> {
         let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
         if is_agreed {
             self.absent.clear();
-            std::mem::take(&mut self.course.left_out)
-                .into_iter()
-                .for_each(|node| self.after(OPERATOR_INTERVAL, Event::Start(node)));
+            for node in std::mem::take(&mut self.course.left_out) {
+                self.after(OPERATOR_INTERVAL, Event::Start(node));
+            }
         }
         // Each run of the tool stops a member, and an election has to fit between two runs.
         let patience = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
@@ -415,11 +423,9 @@ impl World<'_> {
             let is_majority = self.has_majority(has_ended);
             self.course.left_out = members.filter(|node| is_majority && !has_ended(*node)).collect();
             self.absent.clone_from(&self.course.left_out);
-            self.course
-                .left_out
-                .clone()
-                .into_iter()
-                .for_each(|node| self.crash(node, Crash::Kill, OPERATOR_INTERVAL));
+            for node in self.course.left_out.clone() {
+                self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
+            }
         }
         let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
         for (node, _) in ended {

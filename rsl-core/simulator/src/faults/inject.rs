@@ -22,9 +22,13 @@ impl World<'_> {
         let mut fault = self.plan.faults[index].1.clone();
         if let Fault::AtPrimary(aimed) = fault {
             fault = *aimed;
-            self.open().last().into_iter().for_each(|primary| fault.aim_at(primary.node));
+            if let Some(primary) = self.open().last() {
+                fault.aim_at(primary.node);
+            }
         }
-        target.into_iter().for_each(|node| fault.aim_at(node));
+        if let Some(node) = target {
+            fault.aim_at(node);
+        }
         self.trace.note(self.now, &[20, index as u64], || format!("fault: {fault:?}"));
         self.counts.faults += 1;
         let now = self.now;
@@ -76,7 +80,9 @@ impl World<'_> {
             Fault::Storm { lasts } => self.network.storm(now + lasts),
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
-                if let Some(end) = self.end(a).filter(|_| !self.is_legacy(a)) {
+                if let Some(end) = self.end(a)
+                    && !self.is_legacy(a)
+                {
                     self.report_closed(end, b);
                 }
             }
@@ -145,9 +151,9 @@ impl World<'_> {
             Fault::Pad { length } => _ = self.submit_special(PAD, &length.to_le_bytes()),
             Fault::Checkpoint { node } => {
                 let decree = self.checker.history.last_executed();
-                self.end(node)
-                    .into_iter()
-                    .for_each(|end| self.give(end, EngineEvent::OrderCheckpoint(decree)));
+                if let Some(end) = self.end(node) {
+                    self.give(end, EngineEvent::OrderCheckpoint(decree));
+                }
             }
             Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
             Fault::LoseStore { node, .. } if !self.may_lose(node) => self.skip(),
@@ -213,8 +219,8 @@ impl World<'_> {
             return;
         }
         let delay = self.plan.settings.election_delay;
-        let (stop, lasts) =
-            (self.rng.pick(&[Stop::Lose, Stop::Hold]), self.rng.between(Duration::ZERO, delay * 2));
+        let stop = self.rng.pick(&[Stop::Lose, Stop::Hold]);
+        let lasts = self.rng.between(Duration::ZERO, delay * 2);
         self.trace.note(self.now, &[33, node as u64], || format!("node {node} is not heard for {lasts:?}"));
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.network.block(node, other, stop, self.now + lasts);
@@ -222,7 +228,8 @@ impl World<'_> {
     }
 
     pub(crate) fn freeze(&mut self, node: usize, lasts: Duration) {
-        let (now, thaw) = (self.now, self.now + lasts);
+        let now = self.now;
+        let thaw = self.now + lasts;
         let Some(end) = self.end(node) else { return };
         let Some(process) = self.process(end) else { return };
         process.frozen_at = now;
@@ -242,8 +249,9 @@ impl World<'_> {
     pub(crate) fn lift(&mut self, node: usize) {
         let now = self.now;
         let conditions = &self.nodes[node].conditions;
-        let (full, refuses, closed) =
-            (conditions.full_disk > now, conditions.refuses_saves > now, conditions.gate_closed > now);
+        let full = conditions.full_disk > now;
+        let refuses = conditions.refuses_saves > now;
+        let closed = conditions.gate_closed > now;
         self.nodes[node].disk.set_full(full);
         if let Some(end) = self.end(node) {
             if !refuses {
@@ -300,7 +308,8 @@ impl World<'_> {
         let node = self.rng.index(self.plan.initial);
         if let Some(end) = self.end(node) {
             self.requests += 1;
-            let (members, token) = (self.plan.members(), BootstrapToken(self.requests));
+            let members = self.plan.members();
+            let token = BootstrapToken(self.requests);
             self.command(end, Command::Bootstrap { members, timeout: Duration::from_secs(10), token });
         }
         let pause = self.rng.millis(1_000, 6_000);

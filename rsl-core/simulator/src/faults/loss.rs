@@ -17,7 +17,8 @@ use rsl_core_protocol::types::Decree;
 pub(crate) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if members >= 3 && rng.chance(250) { 1 + rng.below(3) } else { 0 };
     let mut loss = || {
-        let (at, node) = (rng.between(Duration::ZERO, safety), rng.index(members));
+        let at = rng.between(Duration::ZERO, safety);
+        let node = rng.index(members);
         (at, Fault::Lose { node, down: rng.millis(10, 5_000), loss: rng.pick(&Loss::ALL) })
     };
     (0..count).map(|_| loss()).collect()
@@ -34,7 +35,8 @@ impl World<'_> {
             return self.wipe(node);
         }
         let disk = self.nodes[node].disk.clone();
-        let (before, generation) = (disk.keep(), record_of(&disk).map_or(0, |record| record.generation));
+        let before = disk.keep();
+        let generation = record_of(&disk).map_or(0, |record| record.generation);
         let newest = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
         let shows = if loss == Loss::EndOfLog {
@@ -85,7 +87,9 @@ impl World<'_> {
 
     /// Gives a node that is down an empty disk.
     pub(crate) fn wipe(&mut self, node: usize) {
-        (!self.would_notice_wipe(node)).then(|| self.note_unwitnessed_loss(node));
+        if !self.would_notice_wipe(node) {
+            self.note_unwitnessed_loss(node);
+        }
         self.nodes[node].slips.forget_directory();
         self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
         self.nodes[node].would_found_alone = self.has_grown() && node == 0;

@@ -57,7 +57,8 @@ impl World<'_> {
         let advised = |advice| {
             (0..self.nodes.len()).any(|node| self.says(node).is_some_and(|why| why.contains(advice)))
         };
-        let (is_noticed, must_choose) = (advised("start the earlier one"), advised("rsl choose-state"));
+        let is_noticed = advised("start the earlier one");
+        let must_choose = advised("rsl choose-state");
         let is_last = sound.iter().filter(|node| **node < self.plan.initial).count() == 1;
         let may_continue = bad.iter().all(|node| self.says(*node).is_none())
             && (bad.is_empty() || flaw != Flaw::Applies)
@@ -71,7 +72,8 @@ impl World<'_> {
             let count = if is_over || self.rng.chance(500) { bad.len() } else { 1 };
             for node in bad.iter().copied().take(count) {
                 let build = &mut self.nodes[node].build;
-                (build.flaw, build.version) = (None, self.course.sound_version);
+                build.flaw = None;
+                build.version = self.course.sound_version;
                 self.release.rolled_back_at = self.checker.history.last_proposed();
                 self.restart_for_release(node);
             }
@@ -81,7 +83,8 @@ impl World<'_> {
                 self.course.proposed = self.checker.history.last_executed();
             }
             let build = &mut self.nodes[node].build;
-            (build.flaw, build.version) = (Some((flaw, self.course.proposed)), self.course.sound_version + 1);
+            build.flaw = Some((flaw, self.course.proposed));
+            build.version = self.course.sound_version + 1;
             self.release.upgraded.insert(node);
             self.nodes[node].has_lost_way_back |= self.nodes[node].conditions.full_disk > self.now;
             self.restart_for_release(node);
@@ -126,7 +129,10 @@ impl World<'_> {
         if !self.are_all_working() || !self.members().flatten().all(is_confirmed) {
             // This is `rsl check`, which waits for its digests.
             let is_due = self.now >= self.release.check_ends_at;
-            if let Some(primary) = self.open().pop().filter(|_| is_due && self.rng.chance(100)) {
+            if let Some(primary) = self.open().pop()
+                && is_due
+                && self.rng.chance(100)
+            {
                 self.order(primary.node, Order::Check);
                 self.release.check_ends_at = self.now + self.plan.durations.digest * 2;
             }
@@ -146,7 +152,8 @@ impl World<'_> {
         else {
             return;
         };
-        let (loaded, end) = (process.machine.restored_from.get(), process.node.status().accepted.decree);
+        let loaded = process.machine.restored_from.get();
+        let end = process.node.status().accepted.decree;
         let wrong_until =
             if flaw == Flaw::Replays { Decree(past.0.saturating_sub(1)).max(loaded) } else { loaded };
         let is_covered = self

@@ -45,7 +45,8 @@ impl Slips {
 
     /// Resets the record when the node gets another directory.
     pub(crate) const fn forget_directory(&mut self) {
-        (self.restored, self.deleted) = (None, None);
+        self.restored = None;
+        self.deleted = None;
     }
 }
 
@@ -83,7 +84,9 @@ impl World<'_> {
         self.crash(node, Crash::Kill, down);
         let copy = SimDisk::with_directory(Path::new(DIRECTORY));
         copy.copy_from(&self.nodes[node].disk, Path::new(""), Path::new(""));
-        is_late.then(|| self.wipe(node));
+        if is_late {
+            self.wipe(node);
+        }
         self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
         self.after(lasts, Event::PutBack(node));
     }
@@ -120,7 +123,8 @@ impl World<'_> {
 
     /// Replaces the directory of a node by one that is restored from a backup of a running member, for the same members.
     pub(crate) fn restore_one(&mut self, own: usize, lasts: Duration) -> Check {
-        let ((_, members), mut station) = (self.present_configuration(), Workstation::new(self.rng.bits()));
+        let (_, members) = self.present_configuration();
+        let mut station = Workstation::new(self.rng.bits());
         let knows_its_set = |other: &crate::world::Node| {
             record_of(&other.disk).is_some_and(|record| record.lineage().is_some())
         };
@@ -147,7 +151,8 @@ impl World<'_> {
         self.wipe(own);
         let made = Path::new(NEW_SET_DIRECTORY).join(member(own).to_string());
         self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
-        (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
+        self.nodes[own].slips.restored = Some(decree);
+        self.nodes[own].slips.was_restored = true;
         self.after(lasts, Event::PutBack(own));
         Ok(())
     }
@@ -192,7 +197,8 @@ impl World<'_> {
             let _ = known.disk.remove(&Path::new(DIRECTORY).join(name.to_string()));
         }
         let _ = known.disk.sync_dir(Path::new(DIRECTORY));
-        (self.nodes[node].slips.deleted, self.nodes[node].has_suffered) = (Some(false), true);
+        self.nodes[node].slips.deleted = Some(false);
+        self.nodes[node].has_suffered = true;
         self.nodes[node].slips.looks_at = self.now + DELETION_NOTICE_TIMEOUT;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
@@ -247,10 +253,9 @@ impl World<'_> {
             }
             known.slips.deleted = None;
         }
-        if let Some(difference) = process
-            .node
-            .difference()
-            .filter(|_| process.node.has_other_history() && !self.checker.is_mixed_up())
+        if let Some(difference) = process.node.difference()
+            && process.node.has_other_history()
+            && !self.checker.is_mixed_up()
         {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }

@@ -16,7 +16,8 @@ impl World<'_> {
 
     /// Before a start, the operator may swap a node that began as legacy, in either direction, if it has run since its last swap.
     pub(crate) fn swap(&mut self, node: usize) {
-        let (known, directory) = (&self.nodes[node], Path::new(DIRECTORY));
+        let known = &self.nodes[node];
+        let directory = Path::new(DIRECTORY);
         let is_guarded = known.disk.open(&directory.join(LEGACY_GUARD_FILE), OpenMode::Read).is_ok();
         let may_swap = self.plan.node.swaps && self.plan.models[node] && known.swapped_in < known.incarnation;
         // The operator swaps only a sound directory back, because `rsl check-upgrade` warns about one that has lost data.
@@ -42,13 +43,16 @@ impl World<'_> {
         if self.rng.chance(400) {
             let disk = &self.nodes[node].disk;
             // On a failing disk the files stay.
-            [IDENTITY_FILE, PROGRESS_FILE].iter().for_each(|name| drop(disk.remove(&directory.join(name))));
+            for name in [IDENTITY_FILE, PROGRESS_FILE] {
+                drop(disk.remove(&directory.join(name)));
+            }
             disk.settle();
         }
         if (0..self.nodes.len()).any(|other| self.knows_identity(other)) {
             self.note_identity_loss();
         } else {
-            (self.set_identity, self.identity_is_lost) = (None, false);
+            self.set_identity = None;
+            self.identity_is_lost = false;
         }
     }
 }

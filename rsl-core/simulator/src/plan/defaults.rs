@@ -82,9 +82,12 @@ impl Plan {
     pub(super) fn with_recommendation(mut self, yes: bool) -> Plan {
         let rng = &mut Rng::new(self.seed, 21);
         if yes {
-            (self.service.is_replicated, self.service.forwards) = (true, rng.pick(&[300, 1000]));
-            (self.service.is_timed, self.service.saves_aside) = (rng.chance(500), rng.chance(500));
-            (self.steps_down_in_place, self.node.found_with_pipelining) = (true, true);
+            self.service.is_replicated = true;
+            self.service.forwards = rng.pick(&[300, 1000]);
+            self.service.is_timed = rng.chance(500);
+            self.service.saves_aside = rng.chance(500);
+            self.steps_down_in_place = true;
+            self.node.found_with_pipelining = true;
         }
         self
     }
@@ -95,8 +98,10 @@ impl Plan {
         if let Some(defaults) = self.defaults {
             let is_new = defaults == Defaults::New;
             let share = if is_new { 1000 } else { 0 };
-            (self.service.fast_failover, self.service.watches_execution) = (share, share);
-            (self.service.saves_in_turn, self.node.accept_all_messages) = (is_new, is_new);
+            self.service.fast_failover = share;
+            self.service.watches_execution = share;
+            self.service.saves_in_turn = is_new;
+            self.node.accept_all_messages = is_new;
         }
         self.service.spaces_checkpoints = self
             .defaults

@@ -32,7 +32,8 @@ impl Durations {
 
 impl Plan {
     pub(super) fn with_durations(mut self) -> Plan {
-        let (rng, delay) = (&mut Rng::new(self.seed, 83), self.settings.election_delay);
+        let rng = &mut Rng::new(self.seed, 83);
+        let delay = self.settings.election_delay;
         if rng.chance(500) {
             let speeds = [self.sync, Duration::ZERO, delay.min(Duration::from_secs(1)) / 20];
             self.durations.syncs = self.versions.iter().map(|_| rng.pick(&speeds)).collect();
@@ -40,12 +41,15 @@ impl Plan {
         let longest = if rng.chance(250) { delay * LONGEST_CALL } else { delay / 100 };
         let mut draw =
             || if rng.chance(500) { rng.between(longest / 10, longest) } else { rng.any_scale(longest) };
-        let (save, load, digest) = (draw(), draw(), draw());
+        let save = draw();
+        let load = draw();
+        let digest = draw();
         let digest = if self.service.has_digest { digest } else { Duration::ZERO };
         let slow_calls = rng.pick(&[0, 0, 0, 3, 20]);
         self.durations = Durations { save, load, digest, slow_calls, ..self.durations };
         // Requests may fill a log during one checkpoint. Empty votes and timers do not, or a member would do nothing but save.
-        let (pause, settings) = (self.durations.checkpoint() * 4, &mut self.settings);
+        let pause = self.durations.checkpoint() * 4;
+        let settings = &mut self.settings;
         let empty_votes = pause.as_micros() / settings.heartbeat_interval.as_micros();
         settings.max_log_len = settings.max_log_len.max(u64::try_from(empty_votes).unwrap_or(0) * PAGE_LEN);
         if !settings.max_checkpoint_interval.is_zero() {

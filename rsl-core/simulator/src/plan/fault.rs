@@ -217,7 +217,8 @@ pub(super) fn faults(
 
 /// Draws a fault that damages the stored data of `node`, and its time.
 pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration, Fault) {
-    let (at, down) = (rng.between(Duration::ZERO, safety), rng.millis(10, 3_000));
+    let at = rng.between(Duration::ZERO, safety);
+    let down = rng.millis(10, 3_000);
     let fault = match rng.below(4) {
         0 => Fault::Holes { node, down },
         _ => Fault::Harm { node, harm: rng.pick(&[Harm::Flip, Harm::Zero, Harm::Misdirected]), down },
@@ -236,7 +237,8 @@ pub(super) fn lie(
     let old: Vec<usize> = (0..models.len()).filter(|node| models[*node]).collect();
     let node = frail.or(old.first().copied()).unwrap_or_else(|| rng.index(models.len()));
     let sound = models.len() >= 3 && node < models.len() && old.iter().all(|old| *old == node);
-    let (at, says) = (rng.between(Duration::ZERO, safety), Misreport::draw(rng));
+    let at = rng.between(Duration::ZERO, safety);
+    let says = Misreport::draw(rng);
     (rng.chance(200) && sound).then_some((node, at, says))
 }
 
@@ -244,8 +246,9 @@ pub(super) fn lie(
 pub(super) fn errands(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if rng.chance(400) { 1 + rng.below(8) } else { 0 };
     let mut errand = || {
-        let (at, node, source) =
-            (rng.between(Duration::ZERO, safety), rng.index(members), rng.index(members));
+        let at = rng.between(Duration::ZERO, safety);
+        let node = rng.index(members);
+        let source = rng.index(members);
         let unloads = rng.chance(500);
         (at, if unloads { Fault::Unload { node } } else { Fault::CopyState { node, source } })
     };

@@ -9,7 +9,8 @@ use rsl_core_protocol::engine::Limits;
 
 /// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its least value to its default.
 pub(super) fn limits(seed: u64) -> Limits {
-    let (rng, mut limits) = (&mut Rng::new(seed, 83), Limits::DEFAULT);
+    let rng = &mut Rng::new(seed, 83);
+    let mut limits = Limits::DEFAULT;
     if rng.chance(500) {
         return limits;
     }
@@ -39,8 +40,10 @@ impl Plan {
         if !rng.chance(150) {
             return self;
         }
-        let (node, crashes) = (rng.index(self.initial), rng.chance(500));
-        let (mut at, pause) = (rng.between(Duration::ZERO, self.safety), rng.millis(100, 3_000));
+        let node = rng.index(self.initial);
+        let crashes = rng.chance(500);
+        let mut at = rng.between(Duration::ZERO, self.safety);
+        let pause = rng.millis(100, 3_000);
         for _ in 0..rng.below(60) {
             let fault = if crashes {
                 Fault::Crash {

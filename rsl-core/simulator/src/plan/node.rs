@@ -28,7 +28,8 @@ pub(crate) struct NodePlan {
 
 impl Plan {
     pub(super) fn with_node(mut self) -> Plan {
-        let (rng, delay) = (&mut Rng::new(self.seed, 17), self.settings.election_delay);
+        let rng = &mut Rng::new(self.seed, 17);
+        let delay = self.settings.election_delay;
         let has_legacy = self.models.contains(&true);
         let found_with_pipelining = self.window.is_some() && rng.chance(500);
         // The setting `pipelining` must have no effect while a legacy replica is a member.

@@ -77,7 +77,8 @@ pub(crate) enum Incident {
 impl Plan {
     /// The features that our members may have beside legacy ones.
     pub(super) fn with_features(mut self) -> Plan {
-        let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
+        let rng = &mut Rng::new(self.seed, 15);
+        let delay = self.settings.election_delay;
         if rng.chance(500) {
             self.service = Service {
                 fast_failover: rng.pick(&[0, 500, 1000]),
@@ -92,7 +93,8 @@ impl Plan {
     }
 
     pub(super) fn with_service(mut self) -> Plan {
-        let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
+        let rng = &mut Rng::new(self.seed, 15);
+        let delay = self.settings.election_delay;
         if rng.chance(500) {
             self.service = Service {
                 fast_failover: rng.pick(&[0, 500, 1000, 1000]),
@@ -168,18 +170,22 @@ impl Plan {
 
     /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults that lose data.
     pub(super) fn with_mistakes(mut self, profile: Profile) -> Plan {
-        let (rng, service) = (&mut Rng::new(self.seed, 30), &mut self.service);
+        let rng = &mut Rng::new(self.seed, 30);
+        let service = &mut self.service;
         let has_release = profile == Profile::Releases;
         if has_release {
             // A rollout takes several seconds for each member.
-            (service.is_replicated, self.safety) = (true, self.safety * rng.pick(&[1, 2, 4]));
+            service.is_replicated = true;
+            self.safety *= rng.pick(&[1, 2, 4]);
         }
         if !service.is_replicated && !service.stores_state {
             return self;
         }
-        (service.has_digest, service.has_versions) = (rng.chance(600), rng.chance(500));
+        service.has_digest = rng.chance(600);
+        service.has_versions = rng.chance(500);
         service.stops_for_answers = rng.chance(300);
-        let (node, is_timed) = (rng.index(self.initial), service.is_timed || service.stores_state);
+        let node = rng.index(self.initial);
+        let is_timed = service.is_timed || service.stores_state;
         if self.initial > 1 && !self.models.contains(&true) && !has_release && rng.chance(300) {
             let immune = rng.chance(300).then_some(node);
             let kinds = [
@@ -193,7 +199,8 @@ impl Plan {
                 Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
             if service.incident == Some(Incident::Stray { node }) {
                 // Only digests reveal this difference permanently, and members at different versions do not compare digests.
-                (service.has_digest, service.has_versions) = (true, false);
+                service.has_digest = true;
+                service.has_versions = false;
             }
             self.faults.retain(|(_, fault)| fault.is_mild());
             self.frail.clear();
@@ -228,16 +235,19 @@ impl Plan {
                 service.digest_change = None;
             }
             // No `Replicated` asks for a checkpoint during a replay.
-            (service.has_versions, service.saves_like_ported) = (false, false);
+            service.has_versions = false;
+            service.saves_like_ported = false;
         }
         if self.initial > 1 && keeps_members && rng.chance(500) {
             service.bad_clock = Some(node);
             for _ in 0..4 {
-                let (at, lasts) = (rng.between(Duration::ZERO, self.safety), rng.any_scale(self.safety));
+                let at = rng.between(Duration::ZERO, self.safety);
+                let lasts = rng.any_scale(self.safety);
                 self.faults.push((at, Fault::WrongClock { ahead: rng.chance(500), lasts }));
                 // While all members run, the right clocks outvote the wrong one.
                 if dice.chance(500) {
-                    let (node, down) = (dice.index(self.initial), dice.between(Duration::ZERO, lasts));
+                    let node = dice.index(self.initial);
+                    let down = dice.between(Duration::ZERO, lasts);
                     let down = down.min(self.safety - at);
                     self.faults.push((at, Fault::Crash { node, crash: Crash::Kill, fuse: None, down }));
                 }

@@ -196,7 +196,8 @@ impl Plan {
         .with_defaults();
         plan.other_defaults = None;
         plan.node.limits = Limits::DEFAULT;
-        (plan.node.pipelining, plan.node.found_with_pipelining) = (false, is_new);
+        plan.node.pipelining = false;
+        plan.node.found_with_pipelining = is_new;
         plan.node.waits_for_all_founders = rng.chance(400);
         let mut kinds = vec![Kind::Ordinary; rng.index(4)];
         kinds.extend((0..rng.pick(&[0, 1, 1, 1, 1, 1, 2, 2])).map(|_| rng.pick(&SLIPS)));
@@ -227,12 +228,15 @@ impl Plan {
         self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
         self.models = vec![false; first_spare + SPARES];
         // The account knows sets that are founded by lists, and whose members can tell each other what they know.
-        (self.bootstrap, self.upgrades, self.lowest) = (false, false, ProtocolVersion::V6);
+        self.bootstrap = false;
+        self.upgrades = false;
+        self.lowest = ProtocolVersion::V6;
         self.versions = vec![ProtocolVersion::V6; self.size()];
         if kinds.contains(&Kind::Drill) {
             self.non_voting = rng.pick(&[500, 1000]);
         }
-        let (founders, victim) = (self.initial, rng.index(self.initial));
+        let founders = self.initial;
+        let victim = rng.index(self.initial);
         let mut author = Author {
             rng,
             unit,
@@ -243,7 +247,9 @@ impl Plan {
             at: Duration::ZERO,
             faults: Vec::new(),
         };
-        kinds.iter().for_each(|kind| author.episode(*kind));
+        for kind in kinds {
+            author.episode(*kind);
+        }
         let last = author.faults.iter().map(|(at, _)| *at).max().unwrap_or(unit * 8);
         self.safety = self.safety.max(last + author.units(1, 12));
         self.faults.append(&mut author.faults);

@@ -63,7 +63,8 @@ fn kinds(rng: &mut Rng) -> Vec<Kind> {
 
 /// A fault of this kind that lasts up to `longest`.
 fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
-    let (node, lasts) = (rng.index(nodes), rng.between(longest / 10, longest));
+    let node = rng.index(nodes);
+    let lasts = rng.between(longest / 10, longest);
     let down = if rng.chance(500) { lasts } else { rng.millis(10, 500) };
     let stop = rng.pick(&[Stop::Lose, Stop::Lose, Stop::Hold, Stop::Hold, Stop::Large]);
     match kind {
@@ -95,7 +96,8 @@ fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
 
 /// A random subset of the nodes, never empty.
 fn some_of(rng: &mut Rng, nodes: usize) -> Vec<usize> {
-    let (certain, share) = (rng.index(nodes), rng.pick(&[0, 400, 800]));
+    let certain = rng.index(nodes);
+    let share = rng.pick(&[0, 400, 800]);
     (0..nodes).filter(|node| *node == certain || rng.chance(share)).collect()
 }
 
@@ -107,8 +109,10 @@ fn faults(
     delay: Duration,
     safety: Duration,
 ) -> Vec<(Duration, Fault)> {
-    let (pause, longest) = (delay * rng.pick(&[1, 2, 6]), delay * rng.pick(&[1, 4, 12, 24]) / 4);
-    let (burst, aimed) = (rng.pick(&[1, 2, 4]), rng.pick(&[0, 300, 700]));
+    let pause = delay * rng.pick(&[1, 2, 6]);
+    let longest = delay * rng.pick(&[1, 4, 12, 24]) / 4;
+    let burst = rng.pick(&[1, 2, 4]);
+    let aimed = rng.pick(&[0, 300, 700]);
     let mut faults = Vec::new();
     let mut at = rng.between(Duration::ZERO, delay * 4);
     while at < safety && !kinds.is_empty() {
@@ -197,8 +201,9 @@ impl Plan {
 
     /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and an operator's mistakes.
     fn with_operations(mut self) -> Plan {
-        let (rng, nodes, delay) =
-            (&mut Rng::new(self.seed, 14), self.models.len(), self.settings.election_delay);
+        let rng = &mut Rng::new(self.seed, 14);
+        let nodes = self.models.len();
+        let delay = self.settings.election_delay;
         self.non_voting = rng.pick(&[0, 0, 300, 600]);
         self.checks_changes = rng.chance(300);
         self.preferred = rng.chance(100).then(|| rng.index(nodes));
@@ -206,7 +211,8 @@ impl Plan {
             self.copy_takes = rng.between(delay, delay * 3);
         }
         if rng.chance(100) {
-            (self.long_packet_takes, self.long_requests) = (rng.between(delay, delay * 3), false);
+            self.long_packet_takes = rng.between(delay, delay * 3);
+            self.long_requests = false;
             self.faults
                 .extend((0..1 + rng.below(3)).map(|_| (rng.between(delay, self.safety), Fault::LongRequest)));
         }
@@ -218,7 +224,8 @@ impl Plan {
             self.faults.push((rng.between(delay, self.safety), Fault::Checkpoint { node: rng.index(nodes) }));
         }
         for _ in 0..rng.pick(&[0, 0, 0, 1, 3]) {
-            let (node, lasts) = (rng.index(nodes), rng.between(delay, delay * 8));
+            let node = rng.index(nodes);
+            let lasts = rng.between(delay, delay * 8);
             let fault = match rng.below(5) {
                 0 => Fault::RestoreOne { node, lasts },
                 1 => Fault::DeleteFiles { node, checkpoints: rng.chance(500) },

@@ -72,7 +72,10 @@ impl App {
             rest = behind;
             Some(u64::from_le_bytes(*chunk))
         };
-        let (count, hash, last_seq, pad) = (number()?, number()?, number()?, number()?);
+        let count = number()?;
+        let hash = number()?;
+        let last_seq = number()?;
+        let pad = number()?;
         let (length, rest) = rest.split_first_chunk::<4>()?;
         let (last, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         let padded = rest.len() as u64 == pad && rest.iter().zip(0..).all(|(&byte, at)| byte == pad_byte(at));

@@ -29,10 +29,8 @@ impl World<'_> {
                 return Ok(());
             };
             let mut order = process.state.order.lock();
-            let (has_work, lent) = (
-                order.has_work(&process.state),
-                applies_on_loop.then(|| order.lend(&process.state)).flatten(),
-            );
+            let has_work = order.has_work(&process.state);
+            let lent = applies_on_loop.then(|| order.lend(&process.state)).flatten();
             process.is_lent = lent.is_some();
             // The execution thread may wake at any time, even while the loop runs a step. It must then find nothing to do.
             let due = match (lent, order.next(&process.state)) {
@@ -56,7 +54,8 @@ impl World<'_> {
                     return Ok(());
                 }
             };
-            let (saves, executes) = (matches!(step, Step::Save(..)), matches!(step, Step::Execute { .. }));
+            let saves = matches!(step, Step::Save(..));
+            let executes = matches!(step, Step::Execute { .. });
             process.work = Some(Work::Step(step));
             self.counts.saves_begun += u64::from(saves);
             let cost = match (saves || executes, slow) {
@@ -83,7 +82,8 @@ impl World<'_> {
 
     /// How long the calls of a checkpoint stop execution. A proof needs the digest of the live state [V7-59].
     fn pause_of_save(&mut self) -> Duration {
-        let (service, takes) = (self.plan.service, &self.plan.durations);
+        let service = self.plan.service;
+        let takes = &self.plan.durations;
         let longest = if service.stores_state {
             takes.save
         } else if service.saves_aside {
@@ -252,7 +252,8 @@ impl World<'_> {
                 Call::Loaded(_) => {}
                 Call::Answered(vote, cookies, _) => self.answered(end, &vote, &cookies)?,
                 Call::Finished(vote, state) => {
-                    let (node, decree) = (end.node, vote.decree());
+                    let node = end.node;
+                    let decree = vote.decree();
                     self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
                     self.trace.note(
                         self.now,
@@ -309,8 +310,8 @@ impl World<'_> {
             }
             Notification::ConfigurationChanged(Cookie(token @ 1..)) => {
                 let Some(process) = self.process(end) else { return Ok(()) };
-                let (decree, number) =
-                    (process.state.progress.executed(), process.state.configuration.lock().number);
+                let decree = process.state.progress.executed();
+                let number = process.state.configuration.lock().number;
                 self.checker.ended_well(node, token, None, decree)?;
                 self.change_is_done(token, number);
             }
@@ -323,7 +324,8 @@ impl World<'_> {
     }
 
     fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
-        let (node, known) = (end.node, &self.nodes[end.node]);
+        let node = end.node;
+        let known = &self.nodes[end.node];
         let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
         // The save may have been due before the application failed, or before a repair brought a later state.
         let is_excused = |process: &Process| {
@@ -364,7 +366,8 @@ impl World<'_> {
 
     pub(crate) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
         self.note_new_checkpoint(end, decree);
-        let (node, is_mixed_up) = (end.node, self.is_mixed_up());
+        let node = end.node;
+        let is_mixed_up = self.is_mixed_up();
         let Some(process) = self.process(end) else { return Ok(()) };
         let mut reader = CheckpointReader::open(
             &**process.files.directory().disk(),

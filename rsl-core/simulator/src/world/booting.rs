@@ -92,7 +92,7 @@ impl World<'_> {
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             refused_loads,
-            list: known.list.as_deref().filter(|_| is_listed),
+            list: if is_listed { known.list.as_deref() } else { None },
             has_suffered: known.has_suffered,
             is_twin: self.account.is_twin(node),
             has_lost_way_back: known.has_lost_way_back,
@@ -116,7 +116,8 @@ impl World<'_> {
                 if self.plan.journal.is_some() && !process.must_relearn() {
                     self.checker.journal_has_all(node);
                 }
-                (known.is_stranded, known.needs_progress) = (false, false);
+                known.is_stranded = false;
+                known.needs_progress = false;
                 known.process = Some(process);
                 self.counts.starts += 1;
                 self.network.addresses.set_listening(node, true);
@@ -221,7 +222,9 @@ impl World<'_> {
     pub(crate) fn announce_start(&mut self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let pause = self.rng.between(Duration::ZERO, MAX_RECONNECT_DELAY);
-            self.end(other).into_iter().for_each(|other| self.after(pause, Event::Greet(other, node)));
+            if let Some(other) = self.end(other) {
+                self.after(pause, Event::Greet(other, node));
+            }
         }
     }
 }

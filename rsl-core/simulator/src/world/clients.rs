@@ -74,7 +74,9 @@ impl World<'_> {
                 self.checker.history.members().contains(&member(node))
             };
         let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node) && is_called;
-        if let Some(end) = self.end(node).filter(|_| forwards) {
+        if let Some(end) = self.end(node)
+            && forwards
+        {
             let delay = self.plan.settings.election_delay;
             let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
             for _ in 0..count {
@@ -152,7 +154,8 @@ impl World<'_> {
         else {
             return Ok(Some(payload.into()));
         };
-        let (population, local) = (&mut self.checker.population, process.clock.shows(self.now));
+        let population = &mut self.checker.population;
+        let local = process.clock.shows(self.now);
         let Some(time) = population.admit(service, (end.node, self.now, local), &mut payload)? else {
             return Ok(None);
         };
@@ -168,10 +171,12 @@ impl World<'_> {
 
     /// Submits the newest request to a replica. Returns whether the replica accepts it.
     pub(crate) fn submit(&mut self, end: End, payload: Bytes, grouping: Grouping) -> bool {
-        let (token, skips_batching) = (self.requests, self.plan.node.skips_batching);
+        let token = self.requests;
+        let skips_batching = self.plan.node.skips_batching;
         let Some(process) = self.process(end) else { return false };
         if skips_batching {
-            let (exclusive, last_decree) = (grouping != Grouping::Batched, grouping == Grouping::LastDecree);
+            let exclusive = grouping != Grouping::Batched;
+            let last_decree = grouping == Grouping::LastDecree;
             self.command(
                 end,
                 Command::Replicate(vec![Request {
@@ -203,7 +208,9 @@ impl World<'_> {
             if process.state.request_queue.is_due() {
                 self.wake_soon(end);
             }
-            tokens.into_iter().for_each(|token| self.checker.issued(end.node, token));
+            for token in tokens {
+                self.checker.issued(end.node, token);
+            }
         }
         Ok(())
     }
@@ -217,7 +224,8 @@ impl World<'_> {
 
     /// Submits the newest request to any member, which forwards it to the primary.
     pub(crate) fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
-        let (token, until) = (self.requests, self.now + timeout);
+        let token = self.requests;
+        let until = self.now + timeout;
         let Some(process) = self.process(end) else { return };
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
         if process.state.forward(write).is_ok() {
@@ -273,7 +281,8 @@ impl World<'_> {
 
     /// Runs the alarm thread, unless a later change of the alarm has superseded the wake-up at `planned`.
     pub(crate) fn ring_alarm(&mut self, end: End, planned: rsl_core_protocol::types::Instant) {
-        let (now, wall) = (self.now, self.checker.population.wall_time(end.node, self.now));
+        let now = self.now;
+        let wall = self.checker.population.wall_time(end.node, self.now);
         let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
         let Some(service) = process.machine.service() else { return };
         let time = process.state.service.time(wall, process.clock.shows(now));

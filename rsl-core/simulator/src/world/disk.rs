@@ -142,7 +142,8 @@ fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (
     std::iter::from_fn(move || {
         let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));
         let start = at;
-        (at, bytes) = (at + page.len(), rest);
+        at += page.len();
+        bytes = rest;
         (!page.is_empty()).then_some((start, page))
     })
 }

@@ -51,7 +51,8 @@ impl World<'_> {
             }
             _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),
         }
-        let (now, mut actions) = (self.now, Vec::new());
+        let now = self.now;
+        let mut actions = Vec::new();
         let Some(process) = self.process(end) else { return Ok(()) };
         // The mailbox may hold requests that have bypassed the batching, and each of them needs an answer.
         for event in std::mem::take(&mut process.mailbox) {
@@ -166,7 +167,8 @@ impl World<'_> {
     pub(crate) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
         if node < self.plan.size() && !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
-            let (pause, fault) = (self.rng.any_scale(down * 2), self.rng.index(self.plan.faults.len()));
+            let pause = self.rng.any_scale(down * 2);
+            let fault = self.rng.index(self.plan.faults.len());
             self.after(pause, Event::Fault(fault, Some(node)));
         }
     }

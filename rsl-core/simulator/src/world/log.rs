@@ -73,7 +73,8 @@ impl SimJournal {
     }
 
     fn commit(&self) -> io::Result<()> {
-        let (mut journal, mut releaser) = (self.journal.lock(), self.releaser.lock());
+        let mut journal = self.journal.lock();
+        let mut releaser = self.releaser.lock();
         journal.commit()?;
         rotate_journal(&mut journal, Path::new(JOURNAL), &mut *releaser);
         releaser.failure.take().map_or(Ok(()), Err)

@@ -67,7 +67,8 @@ impl Machine {
         let request_queue = RequestQueue::new(plan.node.queue_limit, plan.settings.max_vote_len);
         let state =
             Arc::new(NodeState::new(request_queue, plan.node.execution_limit, CallbackLock::default()));
-        let (service, shared) = (plan.service, &state.service);
+        let service = plan.service;
+        let shared = &state.service;
         shared.configure(Checks {
             digest_since_version: build.digest_since(),
             proves_checkpoints: service.has_proofs(),
@@ -159,7 +160,9 @@ impl Machine {
         let mut executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
         assert!(!self.is_digesting(), "a digest ends before the next decree begins");
         self.digest.replace(executed.due_digest.take());
-        if let Some(takes) = self.start_digest.get().filter(|_| self.is_digesting()) {
+        if let Some(takes) = self.start_digest.get()
+            && self.is_digesting()
+        {
             self.now.set(self.now.get() + takes);
             self.end_digest();
         }
@@ -210,7 +213,7 @@ impl Host for Machine {
                 loaded.is_ok()
             }
         };
-        if let Some(decree) = decree.filter(|_| is_loaded) {
+        if is_loaded && let Some(decree) = decree {
             self.note(Call::Loaded((decree, self.digest())));
         }
         is_loaded

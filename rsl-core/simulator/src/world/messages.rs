@@ -83,7 +83,10 @@ fn links(
 impl World<'_> {
     /// The peer that a running replica expects at the address of a machine.
     pub(crate) fn peer_at(&self, end: End, node: usize) -> Option<MemberId> {
-        let process = self.nodes[end.node].process.as_ref().filter(|_| self.end(end.node) == Some(end))?;
+        let process = self.nodes[end.node].process.as_ref()?;
+        if self.end(end.node) != Some(end) {
+            return None;
+        }
         Some(self.network.addresses.peer_at(end.node, &process.peers, node)?.id)
     }
 
@@ -145,7 +148,8 @@ impl World<'_> {
         let mut sum = [0; 8];
         sum.copy_from_slice(&packet[12..20]);
         self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(sum)], || {
-            let (id, header) = (message.kind(), message.header());
+            let id = message.kind();
+            let header = message.header();
             let position = header.position();
             format!("node {} sends {id:?} {position} v{} to {to:?}", end.node, header.version)
         });
@@ -262,7 +266,8 @@ impl World<'_> {
             }
             self.counts.messages += 1;
             self.trace.note(self.now, &[7, arrival.to.node as u64, delivery.connection], || {
-                let (from, to) = (arrival.from.node, arrival.to.node);
+                let from = arrival.from.node;
+                let to = arrival.to.node;
                 format!("node {to} gets {:?} {} from {from}", message.kind(), message.header().position())
             });
             let from = Origin { connection, direction, address };

@@ -270,7 +270,8 @@ impl Network {
         } else {
             (connection.acceptor.node, connection.opener.node)
         };
-        let (mut weather, mut starts) = (self.weather, now);
+        let mut weather = self.weather;
+        let mut starts = now;
         if now < self.storm_until {
             weather.lost += 150;
             weather.doubled += 150;
@@ -385,7 +386,8 @@ impl Network {
             self.closed
                 .extend([(quiet_at(0), connection.opener, id), (quiet_at(1), connection.acceptor, id)]);
         }
-        (connection.closed, connection.late) = (true, late);
+        connection.closed = true;
+        connection.late = late;
     }
 
     /// Takes one end of a closed connection, and the time at which it notices that.
@@ -407,7 +409,9 @@ impl Network {
 
     /// Gives up the connection of a run to a node. What is in flight may still arrive.
     pub(crate) fn hang_up(&mut self, from: End, to: usize, late: bool) {
-        self.outbound.get(&(from, to)).copied().into_iter().for_each(|id| self.close(id, late));
+        if let Some(id) = self.outbound.get(&(from, to)).copied() {
+            self.close(id, late);
+        }
     }
 
     /// The open connections whose two ends satisfy `meet`, in either order.
@@ -420,9 +424,9 @@ impl Network {
 
     /// Breaks all connections between two nodes.
     pub(crate) fn reset(&mut self, a: usize, b: usize, late: bool) {
-        self.between(|one, other| (one.node, other.node) == (a, b))
-            .into_iter()
-            .for_each(|id| self.close(id, late));
+        for id in self.between(|one, other| (one.node, other.node) == (a, b)) {
+            self.close(id, late);
+        }
     }
 
     /// Makes the open connections between a node and these others deliver nothing, while they stay open.
@@ -435,7 +439,9 @@ impl Network {
     /// Closes the connections of a run that has ended. What it has sent may still arrive.
     pub(crate) fn ended(&mut self, end: End) {
         self.addresses.set_listening(end.node, false);
-        self.between(|one, _| one == end).into_iter().for_each(|id| self.close(id, true));
+        for id in self.between(|one, _| one == end) {
+            self.close(id, true);
+        }
     }
 }
 

@@ -40,8 +40,8 @@ impl World<'_> {
     /// Makes a set of `size` members from the nodes in `left`, and runs it.
     pub(crate) fn make_new_set(&mut self, left: &[usize], size: usize, tool: Tool) -> Check {
         let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
-        let (mut station, members) =
-            (Workstation::new(self.rng.bits()), member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size));
+        let mut station = Workstation::new(self.rng.bits());
+        let members = member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size);
         let made = match tool {
             Tool::Restore => {
                 // The logs of one node may not reach back to the backup of another, so the operator tries a few.
@@ -105,7 +105,9 @@ impl World<'_> {
         {
             return Err(fails("it has the identity of the old set"));
         }
-        if let Some(request) = self.checker.last_acknowledged().filter(|_| set.nodes.len() > 2) {
+        if let Some(request) = self.checker.last_acknowledged()
+            && set.nodes.len() > 2
+        {
             set.make_differ(request)?;
         }
         let last = set.nodes.pop().and_then(|node| node.process);

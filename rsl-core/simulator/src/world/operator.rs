@@ -74,7 +74,8 @@ impl World<'_> {
         }
         let primary = self.rng.pick(&open);
         let Some(process) = self.process(primary) else { return };
-        let (status, executed) = (process.node.status(), process.state.configuration.lock().clone());
+        let status = process.node.status();
+        let executed = process.state.configuration.lock().clone();
         // Legacy members take no checkpoint for a new member by themselves [PROTO-152].
         if self.plan.models.contains(&true) && status.log_range.checkpointed_decree == Decree::ZERO {
             self.submit_special(SAVE, &[]);
@@ -86,7 +87,8 @@ impl World<'_> {
             return;
         }
         self.put_to_use(&members);
-        let (mut members, links) = (self.with_roles(&members), self.links(primary));
+        let mut members = self.with_roles(&members);
+        let links = self.links(primary);
         for node in &mut members.nodes {
             node.ip = executed.members.get(node.id).map_or(node.ip, |known| known.ip);
         }
@@ -117,7 +119,8 @@ impl World<'_> {
         let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
         self.after(patience, Event::Change(self.changes.len()));
         let configuration = status.configuration + 1;
-        let (answers, told) = (Vec::new(), BTreeSet::new());
+        let answers = Vec::new();
+        let told = BTreeSet::new();
         self.changes.push(Change {
             primary,
             proposal,
@@ -149,7 +152,9 @@ impl World<'_> {
     ) {
         let Some(node) = self.network.addresses.find(primary.node, port) else { return };
         let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
-        if let Some(end) = self.end(node).filter(|_| is_asked) {
+        if let Some(end) = self.end(node)
+            && is_asked
+        {
             let address = learn_address(self.network.addresses.of(primary.node));
             let from = Origin { connection, direction: Direction::Learn, address };
             self.give(end, EngineEvent::Message { from, message });
@@ -257,7 +262,8 @@ impl World<'_> {
 
     /// Whether the primary accepts the change, given these answers.
     fn review(&mut self, index: usize, probes: Vec<Probe>) -> bool {
-        let (primary, proposal) = (self.changes[index].primary, self.changes[index].proposal.clone());
+        let primary = self.changes[index].primary;
+        let proposal = self.changes[index].proposal.clone();
         self.wake_soon(primary);
         let Some(Process { node, state, .. }) = self.process(primary) else { return false };
         let reviewed = proposal.review(state, probes, |members, probes| node.introduce(&members, &probes));
@@ -267,7 +273,8 @@ impl World<'_> {
 
     fn submit_change(&mut self, index: usize) -> Check {
         let Change { primary, proposal, down, .. } = &self.changes[index];
-        let (primary, proposal) = (*primary, proposal.clone());
+        let primary = *primary;
+        let proposal = proposal.clone();
         let has_majority = proposal.members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
         self.requests += 1;
         let token = self.requests;
@@ -329,7 +336,9 @@ impl World<'_> {
         // On a failing disk the operator tries again later.
         if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
-            self.end(node).into_iter().for_each(|end| self.wake(end, self.now));
+            if let Some(end) = self.end(node) {
+                self.wake(end, self.now);
+            }
         }
     }
 
@@ -351,7 +360,9 @@ impl World<'_> {
         {
             let unknown: Vec<usize> =
                 (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
-            unknown.into_iter().for_each(|node| self.vouch(node));
+            for node in unknown {
+                self.vouch(node);
+            }
         }
         // "In a set of three, both other members must run and have the identity. Otherwise an operator ends the wait."
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };

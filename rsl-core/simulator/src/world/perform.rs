@@ -61,7 +61,8 @@ impl World<'_> {
 
     /// Gives the node an event between two turns.
     pub(crate) fn handle(&mut self, end: End, event: NodeEvent) -> Check {
-        let (now, mut actions) = (self.now, Vec::new());
+        let now = self.now;
+        let mut actions = Vec::new();
         if let Some(process) = self.process(end) {
             process.node.handle(process.clock.shows(now), event, &mut actions);
         }
@@ -69,7 +70,8 @@ impl World<'_> {
     }
 
     pub(crate) fn turn(&mut self, end: End) -> Check {
-        let (now, node) = (self.now, end.node);
+        let now = self.now;
+        let node = end.node;
         let Some(process) = self.process(end).filter(|process| process.wake_at == Some(now)) else {
             return Ok(());
         };
@@ -81,13 +83,16 @@ impl World<'_> {
         } else if let Some(reason) = process.stop.take() {
             return self.stop(end, &reason);
         }
-        let (mailbox, arrived) = (std::mem::take(&mut process.mailbox), process.sockets.len());
-        let (count, lesson) = (mailbox.len() + arrived, self.lesson(end, &mailbox).filter(|_| arrived == 0));
+        let mailbox = std::mem::take(&mut process.mailbox);
+        let arrived = process.sockets.len();
+        let count = mailbox.len() + arrived;
+        let lesson = if arrived == 0 { self.lesson(end, &mailbox) } else { None };
         mailbox.into_iter().try_for_each(|event| self.handle(end, event))?;
         let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
             return Ok(());
         };
-        let (before, invitations) = (process.node.role(), invitations(&process.sockets));
+        let before = process.node.role();
+        let invitations = invitations(&process.sockets);
         let placements = placements(&process.sockets);
         let uses = self.nodes[node].disk.uses();
         let actions = self.run_node(end)?;
@@ -128,7 +133,8 @@ impl World<'_> {
         let mut actions = Vec::with_capacity(8);
         let Some(process) = &mut self.nodes[end.node].process else { return Ok(actions) };
         let Process { node, sockets, peers, announced, last_send, clock, .. } = process;
-        let (mut now, read_at) = (clock.shows(self.now), clock.shows(self.now));
+        let mut now = clock.shows(self.now);
+        let read_at = clock.shows(self.now);
         if process.frozen_until == self.now {
             // The process froze just before it read its sockets. It then drains them one after the other, in a random order.
             let order = self.rng.bits() | 1;
@@ -139,7 +145,8 @@ impl World<'_> {
                 _ => order,
             });
         }
-        let (has_messages, network) = (!sockets.is_empty(), &self.network);
+        let has_messages = !sockets.is_empty();
+        let network = &self.network;
         let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
         let mut sockets =
             Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
@@ -211,7 +218,9 @@ impl World<'_> {
     }
 
     fn perform_one(&mut self, end: End, action: Action) -> Check {
-        let (node, now, id) = (end.node, self.now, self.id_of(end.node));
+        let node = end.node;
+        let now = self.now;
+        let id = self.id_of(end.node);
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
             Action::CheckDirectory => self.begin_file_task(end, FileTask::CheckDirectory),
@@ -238,9 +247,9 @@ impl World<'_> {
             }
             Action::Redial(peer) => {
                 let is_late = self.rng.chance(500);
-                self.machine_of(end, peer)
-                    .into_iter()
-                    .for_each(|peer| self.network.hang_up(end, peer, is_late));
+                if let Some(peer) = self.machine_of(end, peer) {
+                    self.network.hang_up(end, peer, is_late);
+                }
             }
             Action::Flush => process.unflushed.clear(),
             // All addresses are numbers.
@@ -381,6 +390,8 @@ impl World<'_> {
         if next.is_none_or(|next| next > now) || process.blocked_until > now {
             process.spins = 0;
         }
-        next.into_iter().for_each(|next| self.wake(end, next.max(now + Duration::from_micros(10))));
+        if let Some(next) = next {
+            self.wake(end, next.max(now + Duration::from_micros(10)));
+        }
     }
 }

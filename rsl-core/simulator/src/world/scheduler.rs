@@ -429,7 +429,9 @@ impl<'a> World<'a> {
             }
         }
         if let Some(process) = self.process(end).filter(|process| process.frozen_until > horizon) {
-            (process.frozen_until, process.blocked_until, process.wake_at) = (now, now, None);
+            process.frozen_until = now;
+            process.blocked_until = now;
+            process.wake_at = None;
             self.wake(end, now);
         }
     }

@@ -166,12 +166,15 @@ impl Start<'_> {
     }
 
     fn settings(&self, rng: &mut Rng) -> NodeSettings {
-        let (plan, is_ours) = (self.plan, !self.is_legacy);
+        let plan = self.plan;
+        let is_ours = !self.is_legacy;
         let other = plan.defaults_of_start(self.node, rng);
         let settings =
             other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
-        let (mut engine, is_new) = (Parameters::from(settings), other.map(|other| other == Defaults::New));
-        (engine.member, engine.version) = (self.member.id, self.version);
+        let mut engine = Parameters::from(settings);
+        let is_new = other.map(|other| other == Defaults::New);
+        engine.member = self.member.id;
+        engine.version = self.version;
         engine.learn_port = self.member.effective_learn_port();
         engine.steps_down_in_place = plan.steps_down_in_place;
         engine.window = plan.window.unwrap_or_default();
@@ -189,7 +192,7 @@ impl Start<'_> {
             pipelining: plan.node.pipelining,
             found_with_pipelining: plan.node.found_with_pipelining,
             accept_all_messages: is_new.unwrap_or(plan.node.accept_all_messages) && is_ours,
-            scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
+            scrub_interval: if is_ours { plan.node.scrub_interval } else { None },
             last_stop: self.last_stop.clone(),
             client_address: None,
             stop_if_answers_differ: plan.service.stops_for_answers,
@@ -225,7 +228,8 @@ impl Start<'_> {
             files: file_settings(plan, self.member.id),
             timer: Arc::new(StoppedTimer),
         };
-        let (clock, id) = (Clock::new(rng, self.now), rng.bits());
+        let clock = Clock::new(rng, self.now);
+        let id = rng.bits();
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         checker.histories.begin(self.node, machine.view());
         machine.refuses_saves.set(self.refuses_saves);
@@ -235,8 +239,9 @@ impl Start<'_> {
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
             start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
-        if let Some(before) =
-            before.filter(|_| machine.refused_loads.get() < self.refused_loads && !self.is_legacy)
+        if let Some(before) = before
+            && machine.refused_loads.get() < self.refused_loads
+            && !self.is_legacy
         {
             self.check_untouched(&before)?;
         }
@@ -365,8 +370,9 @@ impl Start<'_> {
         machine: &Machine,
         checker: &mut Checker,
     ) -> Result<(), Violation> {
-        let (recovered, loaded, executed) =
-            (&started.recovered, machine.restored_from.get(), machine.state.progress.executed());
+        let recovered = &started.recovered;
+        let loaded = machine.restored_from.get();
+        let executed = machine.state.progress.executed();
         if self.has_forgotten(recovered) {
             if self.disk.has_only_holes() {
                 checker.excuses.add(Excuse::TornAppend, "PROTO-26");
@@ -382,11 +388,10 @@ impl Start<'_> {
             return Err(Violation::new("HARD-374", text));
         }
         let notices_loss = |note: &&Note| matches!(note, Note::LogsMissing { .. } | Note::Shortfall { .. });
-        if let Some(note) = started
-            .notes
-            .iter()
-            .find(notices_loss)
-            .filter(|_| self.soundness == Soundness::Sound && !self.has_suffered && !self.is_twin)
+        if let Some(note) = started.notes.iter().find(notices_loss)
+            && self.soundness == Soundness::Sound
+            && !self.has_suffered
+            && !self.is_twin
         {
             return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }

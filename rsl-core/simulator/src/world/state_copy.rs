@@ -59,14 +59,16 @@ impl World<'_> {
             copy.is_loaded = false;
         }
         self.prepare_call(end.node);
-        let (node, is_healed) = (end.node, self.is_healed());
+        let node = end.node;
+        let is_healed = self.is_healed();
         let known = &mut self.nodes[node];
         let Some(process) = &mut known.process else { return Ok(()) };
         let executor = process.machine.executor();
         let step =
             copy.position.map(|(position, since)| position.next_step(&process.state, self.now.since(since)));
         if step == Some(CopyStep::Discard) {
-            (copy.received, copy.position) = (None, None);
+            copy.received = None;
+            copy.position = None;
         }
         let mut pause = POLL_INTERVAL;
         if let Some(bytes) = copy.received.take_if(|_| step != Some(CopyStep::Wait)) {
@@ -76,12 +78,15 @@ impl World<'_> {
                 format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
             });
             let is_loaded = received.is_ok_and(|(mut file, position)| {
-                copy.attempts.iter_mut().for_each(Attempts::give_up);
+                if let Some(attempts) = &mut copy.attempts {
+                    attempts.give_up();
+                }
                 if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
                     copy.received = Some(bytes);
                     return false;
                 } else if !std::mem::replace(&mut copy.is_loaded, true) {
-                    (copy.received, pause) = (Some(bytes), self.rng.most_of(self.plan.durations.load));
+                    copy.received = Some(bytes);
+                    pause = self.rng.most_of(self.plan.durations.load);
                     return false;
                 } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
                     known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
@@ -108,10 +113,14 @@ impl World<'_> {
             .connections
             .iter_mut()
             .find_map(|connection| self.let_source_send(end, connection).inspect(|_| connection.watch.end()));
-        let (links, now) = (self.links(end), self.now);
-        let Some(process) = self.nodes[end.node].process.as_mut().filter(|_| copy.received.is_none()) else {
+        let links = self.links(end);
+        let now = self.now;
+        let Some(process) = self.nodes[end.node].process.as_mut() else {
             return;
         };
+        if copy.received.is_some() {
+            return;
+        }
         let machine_at = |address| self.network.addresses.find(end.node, address);
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
         let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
@@ -129,7 +138,8 @@ impl World<'_> {
     /// Advances one connection. When it closes, returns all that the source has sent.
     fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
         let Connection { source, watch, server, sending, fault } = connection;
-        let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
+        let source = *source;
+        let fault = fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault);
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
         // A hang ends with the safety phase, unless the source stays broken. A repair has only one source, and the healing waits for it.
         let is_sound = self.is_healed() || self.is_healing_overdue();
@@ -179,7 +189,9 @@ impl World<'_> {
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
         let has_identity = process.state.set_identity.lock().is_some();
         let recipient = Recipient::member(&request).expect("a state is asked for");
-        source.into_iter().for_each(|source| self.prepare_call(source));
+        if let Some(source) = source {
+            self.prepare_call(source);
+        }
         let mut bytes = Vec::new();
         let server = match source {
             Some(source) => self.nodes[source].process.as_ref()?.machine.executor(),

@@ -77,7 +77,8 @@ impl Workstation {
     /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a random write. Repeating the
     /// tool must then succeed. Its result must survive another power failure.
     fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
-        let (before, changes) = (self.files.keep(), self.files.changes());
+        let before = self.files.keep();
+        let changes = self.files.changes();
         let mut result = tool(self)?;
         if self.rng.chance(600) {
             let calls = self.rng.below(self.files.changes() - changes);
@@ -131,7 +132,9 @@ impl Workstation {
 
     pub(crate) fn convert(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
         self.run_conversion(from.path(), Some(nodes))?;
-        nodes.iter().for_each(|node| self.files.copy_from(&self.files, from.path(), &directory_of(node)));
+        for node in nodes {
+            self.files.copy_from(&self.files, from.path(), &directory_of(node));
+        }
         Ok(())
     }
 

@@ -169,12 +169,14 @@ impl World<'_> {
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
         let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
         // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache has that vote too.
-        let chosen = chosen.max().filter(|_| {
-            is_intact
-                && !is_attempt
-                && status.accepted.decree > checkpoint
-                && self.checker.history.is_linked_at(status.accepted)
-        })?;
+        let chosen = chosen.max()?;
+        if !is_intact
+            || is_attempt
+            || status.accepted.decree <= checkpoint
+            || !self.checker.history.is_linked_at(status.accepted)
+        {
+            return None;
+        }
         Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
     }
 
@@ -183,8 +185,12 @@ impl World<'_> {
         let gives_up = actions
             .iter()
             .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == lesson.fetch));
-        let Some(process) = self.process(end).filter(|_| gives_up) else { return Ok(()) };
-        let (Lesson { chosen, accepted, .. }, source) = (lesson, process.last_source);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        if !gives_up {
+            return Ok(());
+        }
+        let Lesson { chosen, accepted, .. } = lesson;
+        let source = process.last_source;
         if process.node.status().accepted == *accepted && accepted.decree < *chosen {
             let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
             return Err(Violation::new("V7-18", text));
@@ -194,7 +200,10 @@ impl World<'_> {
 
     /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as new [XFER-26].
     pub(crate) fn copy_state(&mut self, node: usize, source: usize) -> Check {
-        let Some(end) = self.end(node).filter(|_| source != node) else { return Ok(()) };
+        let Some(end) = self.end(node) else { return Ok(()) };
+        if source == node {
+            return Ok(());
+        }
         let Some(server) = self.end(source) else { return Ok(()) };
         let links = self.links(end);
         let range = self.process(server).map(|process| process.node.status().log_range);
@@ -215,8 +224,9 @@ impl World<'_> {
     pub(crate) fn serve(&mut self, end: End, fetch: FetchId) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get(&fetch) else { return Ok(()) };
-        let (source, bytes, had_identity) =
-            (transfer.source, transfer.request.clone(), transfer.had_identity);
+        let source = transfer.source;
+        let bytes = transfer.request.clone();
+        let had_identity = transfer.had_identity;
         let request =
             Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
         let is_silent =
@@ -254,7 +264,8 @@ impl World<'_> {
         let lost_piece =
             (!self.is_healed() && self.rng.chance(STALLS_PER_MILLE)).then(|| self.rng.index(pieces));
         if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
-            (transfer.server, transfer.lost_piece) = (Some(server), lost_piece);
+            transfer.server = Some(server);
+            transfer.lost_piece = lost_piece;
         }
         let slow = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
         let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
@@ -290,7 +301,8 @@ impl World<'_> {
     fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
         let now = self.now;
         let Some(process) = self.process(end) else { return true };
-        let (shown, timeout) = (process.clock.shows(now), process.node.receive_timeout());
+        let shown = process.clock.shows(now);
+        let timeout = process.node.receive_timeout();
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
         transfer.silent_since = is_silent.then(|| transfer.silent_since.unwrap_or(shown));
         let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
@@ -316,8 +328,9 @@ impl World<'_> {
             self.after(POLL_INTERVAL, again);
             return Ok(());
         }
-        let (source, server, is_lost) =
-            (transfer.source, transfer.server, transfer.lost_piece == Some(piece.index));
+        let source = transfer.source;
+        let server = transfer.server;
+        let is_lost = transfer.lost_piece == Some(piece.index);
         let is_silent =
             is_lost || self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
         if self.waits_for_source(end, fetch, is_silent, again) {

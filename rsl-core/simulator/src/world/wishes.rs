@@ -101,7 +101,8 @@ impl World<'_> {
                     Edit::Add(node.voting(self.plan.non_voting == 0)),
                 ]);
             }
-            let (pause, edit) = (self.rng.any_scale(Duration::from_secs(4)), self.rng.index(edits.len()));
+            let pause = self.rng.any_scale(Duration::from_secs(4));
+            let edit = self.rng.index(edits.len());
             self.after(pause, Event::Wish(edits.swap_remove(edit), None));
         }
     }
@@ -136,7 +137,9 @@ impl World<'_> {
         if running.is_empty() || self.is_healed() {
             return;
         }
-        let (at, now, index) = (self.rng.pick(&running), self.now, self.operators.calls.len());
+        let at = self.rng.pick(&running);
+        let now = self.now;
+        let index = self.operators.calls.len();
         self.trace
             .note(now, &[44, at.node as u64], || format!("node {} gets the wish {index}: {edit:?}", at.node));
         let Some(process) = self.process(at) else { return };
@@ -144,10 +147,8 @@ impl World<'_> {
         let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, false) else {
             return;
         };
-        let (new, old) = (
-            questions.members.nodes.iter().map(|node| (0, node)),
-            questions.left_behind().map(|node| (1, node)),
-        );
+        let new = questions.members.nodes.iter().map(|node| (0, node));
+        let old = questions.left_behind().map(|node| (1, node));
         for (is_old, node) in new.chain(old) {
             let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + is_old);
             self.ask_at(connection, at, learn_address(node), question.clone());
@@ -195,7 +196,8 @@ impl World<'_> {
     /// Reviews the answers and hands the wish to the node, or reads what the node has reported.
     pub(crate) fn continue_call(&mut self, index: usize) -> Check {
         let Some(states) = &self.operators.calls[index].states else { return self.submit_wish(index) };
-        let (mut last, mut is_open) = (None, true);
+        let mut last = None;
+        let mut is_open = true;
         while is_open && !matches!(last, Some(WishState::Recorded(_) | WishState::Done)) {
             match states.try_recv() {
                 Ok(state) => last = Some(state),
@@ -235,8 +237,11 @@ impl World<'_> {
         let impostor = moved_voters
             .into_iter()
             .find(|(id, machine)| *id != member(*machine) && self.is_empty_twin(*machine));
-        let (at, edit, is_repeated, questions, now) =
-            (*at, edit.clone(), *is_repeated, questions.clone(), self.now);
+        let at = *at;
+        let edit = edit.clone();
+        let is_repeated = *is_repeated;
+        let questions = questions.clone();
+        let now = self.now;
         // The caller gives up after this many progress reports, or never.
         let mut looks = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
         let (sender, states) = mpsc::channel();
@@ -248,7 +253,8 @@ impl World<'_> {
         });
         self.wake_soon(at);
         let Some(process) = self.process(at) else { return Ok(()) };
-        let (node, state) = (&mut process.node, &process.state);
+        let node = &mut process.node;
+        let state = &process.state;
         let reviewed = questions
             .review_newcomers(state, probes.clone(), |members, probes| node.introduce(&members, &probes))
             .and_then(|newcomers| questions.review_moves(&probes, &at_old).map(|()| newcomers));
@@ -328,7 +334,9 @@ impl World<'_> {
 
     /// Kills the primary, perhaps between two steps of a wish.
     pub(crate) fn interrupt_wish(&mut self) {
-        if let Some(primary) = self.open().last().filter(|_| !self.is_healed()) {
+        if let Some(primary) = self.open().last()
+            && !self.is_healed()
+        {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.crash(primary.node, Crash::Kill, pause);
         }

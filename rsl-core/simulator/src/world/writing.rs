@@ -27,13 +27,15 @@ pub(crate) struct Write {
 impl World<'_> {
     /// Takes the batch of a turn. The loop may wait for the disk.
     pub(crate) fn write(&mut self, end: End, batch: Batch, is_urgent: bool) -> Check {
-        let (now, is_aside) = (self.now, self.plan.writes_aside || is_urgent);
+        let now = self.now;
+        let is_aside = self.plan.writes_aside || is_urgent;
         let Some(process) = self.process(end) else { return Ok(()) };
         if batch.through.is_some() {
             process.last_turn = process.chosen_as_voter().map(|chosen| (now, chosen));
         }
         process.batches.push(batch);
-        if let Some(takes) = self.begin_write(end)?.filter(|_| !is_aside)
+        if let Some(takes) = self.begin_write(end)?
+            && !is_aside
             && let Some(process) = self.process(end)
         {
             // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
@@ -48,14 +50,17 @@ impl World<'_> {
 
     /// Begins to write the waiting batches, unless a write is under way. Returns how long it will take.
     pub(crate) fn begin_write(&mut self, end: End) -> Result<Option<Duration>, Violation> {
-        let (node, now) = (end.node, self.now);
+        let node = end.node;
+        let now = self.now;
         let slow_for = self.nodes[node].conditions.slow_disk.since(now);
         let Some(process) =
             self.process(end).filter(|process| process.write.is_none() && !process.batches.is_empty())
         else {
             return Ok(None);
         };
-        let (mut batches, mut logs, mut newest) = (std::mem::take(&mut process.batches), 0, None);
+        let mut batches = std::mem::take(&mut process.batches);
+        let mut logs = 0;
+        let mut newest = None;
         for (_, new_log) in
             batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
         {
@@ -75,7 +80,9 @@ impl World<'_> {
             Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
         };
         process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });
-        lack.into_iter().for_each(|event| self.give(end, event));
+        if let Some(event) = lack {
+            self.give(end, event);
+        }
         self.counts.logs += logs;
         let takes = if slow_for.is_zero() {
             let usual = self.plan.sync_of(node);

@@ -28,9 +28,16 @@ const LINGER: Duration = Duration::from_secs(30);
 struct Stream {
     pause: Duration,
     tail: Mutex<Tail>,
-    /// The number of connections that are sending this stream, and whether any connection has sent it to the end.
-    senders: Mutex<(u32, bool)>,
+    senders: Mutex<Senders>,
     changed: Condvar,
+}
+
+/// The connections that are sending a stream.
+#[derive(Default)]
+struct Senders {
+    count: u32,
+    /// Some connection has sent the stream to its end.
+    has_finished: bool,
 }
 
 struct Tail {
@@ -59,17 +66,15 @@ impl Stream {
                 tail.parts.pop_front();
             }
         }
-        let (start, part) = tail
-            .parts
-            .iter()
-            .rfind(|(start, _)| *start <= offset)
-            .filter(|_| offset < tail.end)
-            .ok_or_else(gone)?;
+        if offset >= tail.end {
+            return Err(gone());
+        }
+        let (start, part) = tail.parts.iter().rfind(|(start, _)| *start <= offset).ok_or_else(gone)?;
         Ok(Some(part.slice(usize::try_from(offset - start).map_err(io::Error::other)?..)))
     }
 
     fn send(&self, mut offset: u64, into: &mut dyn Write) -> io::Result<()> {
-        self.senders.lock().0 += 1;
+        self.senders.lock().count += 1;
         let mut send = || {
             while let Some(part) = self.at(offset)? {
                 into.write_all(&part)?;
@@ -77,8 +82,10 @@ impl Stream {
             }
             Ok(())
         };
-        let (sent, mut senders) = (send(), self.senders.lock());
-        *senders = (senders.0 - 1, senders.1 || sent.is_ok());
+        let sent = send();
+        let mut senders = self.senders.lock();
+        senders.count -= 1;
+        senders.has_finished |= sent.is_ok();
         self.changed.notify_all();
         sent
     }
@@ -86,17 +93,33 @@ impl Stream {
     /// Waits for the receiver to reconnect. Returns whether a new connection has sent the rest of the stream.
     fn await_return(&self) -> bool {
         let mut senders = self.senders.lock();
-        while !senders.1
-            && (!self.changed.wait_for(&mut senders, RECONNECT_TIMEOUT).timed_out() || senders.0 > 0)
-        {
+        while !senders.has_finished {
+            let wait = self.changed.wait_for(&mut senders, RECONNECT_TIMEOUT);
+            if wait.timed_out() && senders.count == 0 {
+                break;
+            }
         }
-        senders.1
+        senders.has_finished
     }
 }
 
-/// The latest state transfer: the receiver's name, the stream, and the timer that keeps a finished stream available.
 #[derive(Default)]
-pub(super) struct LastTransfer(Mutex<(String, Weak<Stream>, Option<Timer>)>);
+struct Transfer {
+    receiver: String,
+    stream: Weak<Stream>,
+    /// Keeps a finished stream available.
+    linger: Option<Timer>,
+}
+
+impl Transfer {
+    fn is_running(&self) -> bool {
+        self.stream.strong_count() > 0 && self.linger.is_none()
+    }
+}
+
+/// The latest state transfer.
+#[derive(Default)]
+pub(super) struct LastTransfer(Mutex<Transfer>);
 
 impl LastTransfer {
     /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and another one whenever `write` produces no output
@@ -110,8 +133,9 @@ impl LastTransfer {
         // Send a keep-alive first. If the receiver has already disconnected, this write may fail, which spares the application from saving
         // its state.
         into.write_all(&KEEP_ALIVE)?;
-        let ((sender, parts), span, begun) =
-            (mpsc::sync_channel(1), tracing::Span::current(), Instant::now());
+        let (sender, parts) = mpsc::sync_channel(1);
+        let span = tracing::Span::current();
+        let begun = Instant::now();
         let tail = Tail { coming: Some(parts), parts: VecDeque::new(), end: KEEP_ALIVE.len() as u64 };
         let stream = Arc::new(Stream {
             pause: pause.max(SHORTEST_PAUSE),
@@ -122,8 +146,10 @@ impl LastTransfer {
         let mut last = self.0.lock();
         // Make this transfer resumable only if no other transfer is running. Otherwise a request that is later refused could overwrite the
         // record of the running transfer.
-        let receiver = receiver.filter(|_| last.1.strong_count() == 0 || last.2.is_some());
-        receiver.into_iter().for_each(|name| *last = (name.to_owned(), Arc::downgrade(&stream), None));
+        let receiver = if last.is_running() { None } else { receiver };
+        if let Some(name) = receiver {
+            *last = Transfer { receiver: name.to_owned(), stream: Arc::downgrade(&stream), linger: None };
+        }
         drop(last);
         let sent = thread::scope(|scope| {
             let writer = thread::Builder::new()
@@ -133,11 +159,14 @@ impl LastTransfer {
             let sent = stream.send(KEEP_ALIVE.len() as u64, into);
             let sent =
                 sent.or_else(|error| if may_return() && stream.await_return() { Ok(()) } else { Err(error) });
-            sent.is_err().then(|| stream.tail.lock().coming.take());
+            if sent.is_err() {
+                let coming = stream.tail.lock().coming.take();
+                drop(coming);
+            }
             sent.and(writer.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
         });
         if receiver.is_some() && sent.is_ok() {
-            self.0.lock().2 = Some(Timer::start(Instant::now() + LINGER, move || drop(stream)));
+            self.0.lock().linger = Some(Timer::start(Instant::now() + LINGER, move || drop(stream)));
         }
         sent
     }
@@ -145,7 +174,7 @@ impl LastTransfer {
     /// Continues the transfer to this receiver.
     pub(super) fn resume(&self, receiver: &str, offset: u64, into: &mut dyn Write) -> io::Result<()> {
         let last = self.0.lock();
-        let stream = last.1.upgrade().filter(|_| last.0 == receiver);
+        let stream = if last.receiver == receiver { last.stream.upgrade() } else { None };
         drop(last);
         stream.map_or(Ok(()), |stream| stream.send(offset, into))
     }

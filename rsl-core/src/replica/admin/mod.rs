@@ -128,7 +128,9 @@ impl Administration {
             Request::WrittenBytes => return send(&Answer::WrittenBytes(self.files.written_bytes()), into),
             Request::Findings => {
                 let mut findings = self.replica.ask(LoopMessage::Findings);
-                findings.iter_mut().for_each(|findings| findings.release = crate::RELEASE.to_owned());
+                if let Some(findings) = &mut findings {
+                    findings.release = crate::RELEASE.to_owned();
+                }
                 return send(&findings.map_or_else(|| failed(Refused::ShuttingDown), Answer::Findings), into);
             }
             _ if let Some(member) = Recipient::member(request) => {
@@ -237,9 +239,11 @@ impl Administration {
     }
 
     fn describe(&self) -> Option<Description> {
-        let (shared, reading) = (self.replica.run(), self.replica.ask(LoopMessage::Metrics)?);
+        let shared = self.replica.run();
+        let reading = self.replica.ask(LoopMessage::Metrics)?;
         let (configuration, members) = self.replica.configuration();
-        let (status, now) = (&reading.status, shared.clock.now());
+        let status = &reading.status;
+        let now = shared.clock.now();
         let lately = shared.config.election_delay.max(2 * shared.config.heartbeat_interval);
         let votes = status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < lately);
         let is_tls = shared.config.admin == Some(Admin::Tls);

@@ -74,7 +74,8 @@ impl Replica {
             return Err(Refused::NotPrimary.into());
         }
         let present = self.configuration();
-        let (number, members) = (present.0, edited(&present.1, edit).map_err(ChangeRefused::Edit)?);
+        let number = present.0;
+        let members = edited(&present.1, edit).map_err(ChangeRefused::Edit)?;
         self.propose_after(present, members.clone(), cookie, check).map(|()| (number, members))
     }
 
@@ -183,10 +184,11 @@ impl Replica {
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
         let (sender, receiver) = mpsc::channel();
         // Skip the request on an event loop thread, because that thread would wait for an answer that it has to produce itself.
-        Some(sender)
-            .filter(|_| !is_loop_thread())
-            .into_iter()
-            .for_each(|sender| shared.mailbox.post(LoopMessage::Introductions(sender)));
+        if is_loop_thread() {
+            drop(sender);
+        } else {
+            shared.mailbox.post(LoopMessage::Introductions(sender));
+        }
         let introductions = receiver.recv_timeout(PROBE_TIMEOUT).unwrap_or_default();
         let known =
             introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
@@ -210,8 +212,9 @@ impl Replica {
         for (node, question) in asked {
             // For a member that stays in the set, use the address that the application has already resolved.
             let resolved = shared.resolved.lock().get(&node.id).filter(|_| change.keeps(node)).cloned();
-            let (node, sender, tls) =
-                (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
+            let node = resolved.unwrap_or_else(|| Node::clone(node));
+            let sender = sender.clone();
+            let tls = shared.tls.clone();
             let span = shared.span.clone();
             // The query thread is not joined, because a name look-up has no timeout. The thread may therefore outlive the channel's
             // receiver.

@@ -66,7 +66,9 @@ impl Replica {
 
     /// Points the handle to the replica's new shared state after a restart in place [PROTO-169].
     pub(crate) fn continue_as(&self, next: Arc<Shared>) {
-        self.current.swap(next).reloaded().into_iter().for_each(|watcher| self.watch(watcher));
+        for watcher in self.current.swap(next).reloaded() {
+            self.watch(watcher);
+        }
     }
 
     /// Submits a request [API-64..74]. After `Ok`, exactly one `execute` or `abort_request` returns the cookie. Never
@@ -139,9 +141,13 @@ impl Replica {
         let done = Arc::new(Mutex::new(Some(done)));
         let end = move |result| {
             let done = done.lock().take();
-            done.into_iter().for_each(|done| done(result));
+            if let Some(done) = done {
+                done(result);
+            }
         };
-        let (late, until, timer) = (end.clone(), deadline(timeout), Arc::new(OnceLock::new()));
+        let late = end.clone();
+        let until = deadline(timeout);
+        let timer = Arc::new(OnceLock::new());
         let kept = Arc::clone(&timer);
         let answer = move |result| {
             drop(kept);
@@ -197,7 +203,8 @@ impl Replica {
             return Err(Refused::AlreadyBootstrapped);
         }
         crate::settings::forms::warn_about(&members.nodes);
-        let (members, timeout) = (Arc::new(without_stand_ins(members)), timeout.max(BOOTSTRAP_ROUND));
+        let members = Arc::new(without_stand_ins(members));
+        let timeout = timeout.max(BOOTSTRAP_ROUND);
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
         // The event loop handles no timeouts while it is paused, so this wait needs its own timeout.
@@ -206,7 +213,8 @@ impl Replica {
             .unwrap_or(Err(Refused::BootstrapFailed))?;
         // Wait until the application has been notified of its role. Services expect the primary to accept requests as soon as `bootstrap`
         // returns.
-        let (shared, begun) = (self.current.load_full(), Instant::now());
+        let shared = self.current.load_full();
+        let begun = Instant::now();
         while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
             && begun.elapsed() < BOOTSTRAP_ROUND
         {

@@ -56,7 +56,8 @@ pub(crate) struct LookUps {
 
 impl LookUps {
     pub(crate) fn new(threads: &Arc<Threads>, own: IpAddr) -> Box<LookUps> {
-        let (threads, running) = (Arc::clone(threads), BTreeMap::new());
+        let threads = Arc::clone(threads);
+        let running = BTreeMap::new();
         Box::new(LookUps {
             threads,
             own,
@@ -138,7 +139,8 @@ impl LookUps {
     }
 
     fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
-        let ((sender, receiver), name) = (mpsc::channel(), host.to_owned());
+        let (sender, receiver) = mpsc::channel();
+        let name = host.to_owned();
         // A failed send is ignored, because the replica may end before the look-up does.
         let body = move || drop(sender.send((look_up(&name), Instant::now())));
         let thread = std::thread::Builder::new().name("rsl name".to_owned());

@@ -172,7 +172,8 @@ impl CallbackThread {
         unloader: Option<Sender<Ending>>,
         is_thread: bool,
     ) {
-        let (shared, callbacks) = (Arc::clone(&self.shared), self.groups.callbacks.clone());
+        let shared = Arc::clone(&self.shared);
+        let callbacks = self.groups.callbacks.clone();
         let endings = Arc::clone(&shared.runtime.0.endings);
         let finish = move || {
             if let Err(text) = catch_panic("rsl ending", || self.make_last_callbacks(reason, last)) {

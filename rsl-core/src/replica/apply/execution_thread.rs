@@ -66,7 +66,8 @@ impl ExecutionThread {
     }
 
     fn perform(&mut self, executor: Executor<'_>, step: Step) {
-        let (clock, counters) = (self.shared.clock, &self.shared.counters);
+        let clock = self.shared.clock;
+        let counters = &self.shared.counters;
         let started = clock.now();
         match executor.perform(step, &*self.disk, started) {
             Performed::Done => {}

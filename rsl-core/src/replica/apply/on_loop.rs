@@ -16,12 +16,14 @@ const LONGEST: Duration = Duration::from_millis(1);
 pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executor = shared.executor(machine);
     let begun = shared.clock.now();
-    let (mut order, mut now) = (shared.order.lock(), begun);
+    let mut order = shared.order.lock();
+    let mut now = begun;
     while now.since(begun) < LONGEST
         && let Some(step) = order.lend(shared)
     {
         drop(order);
-        let (started, mut performed) = (now, Performed::Done);
+        let started = now;
+        let mut performed = Performed::Done;
         let perform = || performed = executor.perform(step, files, started);
         let panic = beside_loop(|| catch_panic("rsl execute", perform)).err();
         now = shared.clock.now();
@@ -29,7 +31,9 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
             shared.counters.executed(requests, started.since(since), now.since(started));
         }
         let is_whole = panic.is_none();
-        panic.into_iter().for_each(|text| shared.stop(StopReason::Panicked(text)));
+        if let Some(text) = panic {
+            shared.stop(StopReason::Panicked(text));
+        }
         order = shared.order.lock();
         order.take_back(is_whole);
     }

@@ -22,7 +22,8 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Copies the application's state from another member. Blocks until the application has the state, or the replica stops.
 pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
-    let (executed, timeouts) = (shared.progress.executed(), shared.learn_timeouts());
+    let executed = shared.progress.executed();
+    let timeouts = shared.learn_timeouts();
     tracing::info!(%executed, "the application's state is older than the checkpoint or under repair, and is copied from another member");
     let executor = shared.executor(machine);
     let fetch = |source: SocketAddrV4, watch: &Watch| {
@@ -38,7 +39,8 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
         shared.executor(machine).receive_state(&mut watch.reader(stream), watch, files)
     };
     thread::scope(|scope| {
-        let (mut copying, mut limit) = (Copying::new(scope, timeouts.receive, &fetch), LogLimit::default());
+        let mut copying = Copying::new(scope, timeouts.receive, &fetch);
+        let mut limit = LogLimit::default();
         while executor.wants_state() {
             match copying.poll(|| sources(shared, executor, &mut limit)) {
                 Some((_, Ok((mut copy, position)))) => {

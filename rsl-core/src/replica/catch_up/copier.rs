@@ -47,8 +47,9 @@ impl StateCopy {
     /// Starts the thread that copies the checkpoint.
     pub(crate) fn start(self) -> io::Result<()> {
         let StateCopy { copier, cookie, sources, canceller, _membership } = self;
-        let (spawner, group, shared) =
-            (Arc::clone(&copier.spawner), copier.group.clone(), Arc::clone(&copier.shared));
+        let spawner = Arc::clone(&copier.spawner);
+        let group = copier.group.clone();
+        let shared = Arc::clone(&copier.shared);
         let copy = move || copier.run(cookie, sources, &canceller);
         let panicked = move |text| shared.stop(StopReason::Panicked(text));
         let spawned = group.spawn(&*spawner, "rsl copy", Priority::Normal, copy, panicked);
@@ -58,7 +59,8 @@ impl StateCopy {
     /// Like `start`, but does not return an error. If the thread for the copy cannot be created, the application is told that no source was
     /// found.
     pub(crate) fn start_or_report(self) {
-        let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
+        let copier = Arc::clone(&self.copier);
+        let cookie = self.cookie;
         if self.start().is_err() {
             copier.report(None, cookie);
         }
@@ -72,8 +74,10 @@ impl Copier {
         files: &Arc<Files>,
         spawner: &Arc<dyn ThreadSpawner>,
     ) -> Arc<Copier> {
-        let (shared, machine, files, spawner) =
-            (Arc::clone(shared), Arc::clone(machine), Arc::clone(files), Arc::clone(spawner));
+        let shared = Arc::clone(shared);
+        let machine = Arc::clone(machine);
+        let files = Arc::clone(files);
+        let spawner = Arc::clone(spawner);
         Arc::new(Copier {
             shared,
             machine,
@@ -94,14 +98,17 @@ impl Copier {
 
     /// Cancels all copies, and waits for their callbacks.
     pub(crate) fn end(&self) {
-        self.cancellers.lock().iter().for_each(LearnCanceller::cancel);
+        for canceller in self.cancellers.lock().iter() {
+            canceller.cancel();
+        }
         self.group.join();
     }
 
     /// Copies a checkpoint from a peer, trying the peers in random order. Reports the result to the application, whether or not the copy
     /// succeeds [API-101].
     fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
-        let (mut copied, _span) = (None, self.shared.span.enter());
+        let mut copied = None;
+        let _span = self.shared.span.enter();
         while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {
             let at = usize::try_from(random() >> 32).unwrap_or_default() % sources.peers.len();
             let peer = sources.peers.swap_remove(at);

@@ -65,7 +65,8 @@ impl Servers {
             send_timeout: setup.config.send_timeout(),
             ..LearnSettings::new(setup.listeners()[1])
         };
-        let (shared, administration) = (&replica.run(), Administration::new(replica, machine, files));
+        let shared = &replica.run();
+        let administration = Administration::new(replica, machine, files);
         let socket = administration.socket();
         let source = Arc::new(LearnFiles {
             files: Arc::clone(files),

@@ -56,7 +56,9 @@ impl Transfers {
         spawner: &Arc<dyn ThreadSpawner>,
         group: &ThreadGroup,
     ) -> Transfers {
-        let (shared, files, spawner) = (Arc::clone(shared), Arc::clone(files), Arc::clone(spawner));
+        let shared = Arc::clone(shared);
+        let files = Arc::clone(files);
+        let spawner = Arc::clone(spawner);
         Transfers {
             shared,
             files,
@@ -80,7 +82,8 @@ impl Transfers {
         // This removes the transfers that have ended.
         self.running.retain(|_, canceller| !canceller.is_cancelled());
         self.running.insert(fetch, canceller.clone());
-        let (shared, files) = (Arc::clone(&self.shared), Arc::clone(&self.files));
+        let shared = Arc::clone(&self.shared);
+        let files = Arc::clone(&self.files);
         let failures = Arc::clone(&self.failures);
         let transfer = move || {
             let transfer =
@@ -117,7 +120,9 @@ impl Transfers {
     }
 
     pub(crate) fn cancel_all(&mut self) {
-        std::mem::take(&mut self.running).into_values().for_each(|canceller| canceller.cancel());
+        for canceller in std::mem::take(&mut self.running).into_values() {
+            canceller.cancel();
+        }
     }
 
     /// Deletes files outside the loop, because deleting large files takes long.
@@ -131,7 +136,8 @@ impl Transfers {
 
     /// Starts a thread that checks all files of the replica for damage.
     pub(crate) fn scrub(&self) {
-        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        let files = Arc::clone(&self.files);
+        let shared = Arc::clone(&self.shared);
         let scrub = move || {
             if files.scrub(&|| shared.is_running()) {
                 shared.mailbox.event(Event::FilesDamaged);
@@ -143,7 +149,8 @@ impl Transfers {
     }
 
     pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        let (shared, span) = (Arc::clone(&self.shared), self.shared.span.clone());
+        let shared = Arc::clone(&self.shared);
+        let span = self.shared.span.clone();
         let body = move || span.in_scope(body);
         self.group.spawn(&*self.spawner, name, Priority::Normal, body, move |text| {
             shared.stop(StopReason::Panicked(text));
@@ -180,7 +187,8 @@ impl Transfer<'_> {
     }
 
     fn open(&self, request: &Message) -> Result<LearnStream, LearnError> {
-        let (tls, lanes) = (&self.shared.tls, self.lanes.as_deref());
+        let tls = &self.shared.tls;
+        let lanes = self.lanes.as_deref();
         let stream = learn::open_through(
             self.from,
             request,

@@ -108,7 +108,9 @@ impl Log {
         files: &Arc<Files>,
         shared: &Arc<Shared>,
     ) -> Arc<Log> {
-        let (state, duty, written) = (Mutex::default(), Signal::default(), Condvar::new());
+        let state = Mutex::default();
+        let duty = Signal::default();
+        let written = Condvar::new();
         let writer =
             Mutex::new(Writer { files: log, appended: None, is_closed: false, space: SpaceCheck::default() });
         let log = Arc::new(Log {
@@ -202,7 +204,8 @@ impl Log {
     /// Waits until there is a task for the second thread, and returns it.
     pub(crate) fn wait_for_duty(&self) -> Duty {
         let mut state = self.state.lock();
-        let (mut idle, mut count) = (0, state.count);
+        let mut idle = 0;
+        let mut count = state.count;
         loop {
             let now = self.shared.clock.now();
             if state.writing.is_none() && !state.queue.is_empty() {
@@ -226,7 +229,8 @@ impl Log {
             idle = if state.count == count && state.writing.is_none() { idle + 1 } else { 0 };
             count = state.count;
             if idle > MAX_IDLE_CHECKS {
-                (idle, state.watched) = (0, false);
+                idle = 0;
+                state.watched = false;
                 self.duty.wait(&mut state);
             } else {
                 state.watched = true;

@@ -14,7 +14,8 @@ use crate::wire::{Kind, Message};
 impl Driver {
     /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for the caller to perform.
     pub(super) fn perform(&mut self, now: Instant) -> Turned {
-        let (mut actions, mut turned) = (std::mem::take(&mut self.actions), Turned::default());
+        let mut actions = std::mem::take(&mut self.actions);
+        let mut turned = Turned::default();
         for action in actions.drain(..) {
             self.perform_one(now, action, &mut turned);
             if turned.stop.is_some() {
@@ -38,7 +39,9 @@ impl Driver {
             Action::Peers(configuration) => {
                 self.shared.resolved.lock().clear();
                 let inherited = self.members.inherited(&configuration).into_iter();
-                inherited.for_each(|node| self.shared.mailbox.post(LoopMessage::Resolved(node)));
+                for node in inherited {
+                    self.shared.mailbox.post(LoopMessage::Resolved(node));
+                }
                 self.members.enter(configuration, &mut self.net, self.shared.config.legacy_main_thread);
             }
             Action::Send(to, message) => self.send(now, to, &message),
@@ -85,7 +88,8 @@ impl Driver {
             Action::Scrub => self.transfers.scrub(),
             Action::Write { batch, is_urgent } => {
                 assert!(turned.batch.is_none(), "a turn has one batch");
-                (turned.batch, turned.is_urgent) = (Some(batch), is_urgent);
+                turned.batch = Some(batch);
+                turned.is_urgent = is_urgent;
             }
             Action::Observe(observation) => self.observe(&observation),
             Action::Stop(reason) => turned.stop = Some(reason),
@@ -138,7 +142,8 @@ impl Driver {
 
     /// Writes the identity file on a separate thread, because the loop never waits for the disk.
     fn store_identity(&self) {
-        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        let files = Arc::clone(&self.files);
+        let shared = Arc::clone(&self.shared);
         let body = move || shared.mailbox.post(LoopMessage::Identity(files.write_identity()));
         if let Err(error) = self.transfers.native("identity", body) {
             self.shared.mailbox.post(LoopMessage::Identity(Err(crate::limits::explain_thread(error))));
@@ -146,7 +151,8 @@ impl Driver {
     }
 
     fn check_directory(&self) {
-        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        let files = Arc::clone(&self.files);
+        let shared = Arc::clone(&self.shared);
         let body = move || {
             shared.mailbox.post(LoopMessage::DirectoryChecked(Some(check_directory(&files, &shared))))
         };
@@ -158,7 +164,9 @@ impl Driver {
     /// Tells the callback thread to deliver the notifications up to number `last`. After the loop has ended, the thread that ends the
     /// replica delivers them instead.
     fn notify(&self, last: Option<u64>) {
-        if let Some(last) = last.filter(|_| !self.has_ended) {
+        if !self.has_ended
+            && let Some(last) = last
+        {
             self.callback_task(CallbackTask::Notify(last));
         }
     }

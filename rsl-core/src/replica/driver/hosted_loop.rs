@@ -33,8 +33,8 @@ impl HostedLoop {
     /// Stops the replica by running `end` on a worker thread. Stopping waits for the disk, which would block the shared event loop.
     fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
-        let (membership, endings) =
-            (self.membership.take(), Arc::clone(&threads.log.shared.runtime.0.endings));
+        let membership = self.membership.take();
+        let endings = Arc::clone(&threads.log.shared.runtime.0.endings);
         let ends = move || {
             threads.log.shared.span.in_scope(|| end(&threads));
             drop(threads);

@@ -43,7 +43,8 @@ impl LoopThreads {
         // Execute decrees on the loop's thread only if the replica has dedicated threads. On a shared event loop, a slow application would
         // block other replicas, and no second thread could take over.
         driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
-        let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
+        let shared = Arc::clone(&driver.shared);
+        let servers = Mutex::new(Some(servers));
         Arc::new(LoopThreads {
             shared,
             machine: Arc::clone(&driver.machine),
@@ -104,12 +105,9 @@ impl LoopThreads {
     /// The body of both threads. The thread with `runs_turns` set runs the loop first.
     fn run(&self, runs_turns: bool) {
         let _span = self.shared.span.enter();
-        self.shared
-            .config
-            .polling
-            .iter()
-            .filter(|_| runs_turns)
-            .for_each(|processors| pin(processors, Poller::Loop));
+        if runs_turns && let Some(processors) = &self.shared.config.polling {
+            pin(processors, Poller::Loop);
+        }
         crate::threads::become_loop_thread();
         if !runs_turns && self.write_log() {
             return;

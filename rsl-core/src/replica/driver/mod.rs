@@ -177,7 +177,9 @@ impl Driver {
         if !self.callers.introductions.is_empty()
             && let Some(known) = self.node.introductions()
         {
-            self.callers.introductions.drain(..).for_each(|asker| drop(asker.send(known.clone())));
+            for asker in self.callers.introductions.drain(..) {
+                drop(asker.send(known.clone()));
+            }
         }
         // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it answers a query in the same loop
         // iteration or never [WIRE-34].
@@ -219,7 +221,8 @@ impl Driver {
                 if !self.members.resolved(self.shared.clock.now(), &node, &mut self.net, &mut self.events) {
                     return None;
                 }
-                let (member, port) = (node.id, node.rsl_port);
+                let member = node.id;
+                let port = node.rsl_port;
                 self.shared.resolved.lock().insert(member, node);
                 let mut primary = self.shared.current_primary.lock();
                 if primary.as_ref().is_some_and(|primary| primary.id == member) {
@@ -283,7 +286,8 @@ impl Driver {
 
     /// Collects the metrics that only the loop knows.
     fn reading(&self) -> LoopReading {
-        let (status, now) = (self.node.status(), self.shared.clock.now());
+        let status = self.node.status();
+        let now = self.shared.clock.now();
         let execution_lag = self.node.execution_lag(now);
         *self.shared.execution_lag.lock() = execution_lag;
         LoopReading {

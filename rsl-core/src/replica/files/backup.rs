@@ -81,7 +81,10 @@ fn replace_backup(
     let (path, earlier) = target(path)?;
     let private = Arc::new(PrivateDisk::ForBackup(OnceLock::new()));
     let protect = |_: &Path, stage| {
-        let Some(earlier) = earlier.as_ref().filter(|_| stage == Stage::Written) else { return Ok(()) };
+        let Some(earlier) = earlier.as_ref() else { return Ok(()) };
+        if stage != Stage::Written {
+            return Ok(());
+        }
         let file = private.reopen()?;
         inherit(&file, earlier).and_then(|()| file.sync_all())
     };

@@ -33,7 +33,8 @@ impl<S: Copy + PartialEq, T> std::fmt::Debug for Copying<'_, '_, S, T> {
 impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S, T> {
     /// Prepares a copy whose attempts call `fetch` on threads of `scope`. `timeout` is the receive timeout.
     pub fn new(scope: &'scope Scope<'scope, 'env>, timeout: Duration, fetch: Fetch<'env, S, T>) -> Self {
-        let (attempts, begun) = (Attempts::new(timeout), std::time::Instant::now());
+        let attempts = Attempts::new(timeout);
+        let begun = std::time::Instant::now();
         Copying { scope, fetch, attempts, threads: Vec::new(), begun }
     }
 
@@ -46,7 +47,9 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
             return Some((source, result.inspect(|_| self.attempts.give_up())));
         }
         if let Some((source, watch)) = self.attempts.poll(Instant(0) + self.begun.elapsed(), sources) {
-            let (fetch, span, own) = (self.fetch, tracing::Span::current(), Arc::clone(&watch));
+            let fetch = self.fetch;
+            let span = tracing::Span::current();
+            let own = Arc::clone(&watch);
             // Mark only a failed attempt as ended. A successful attempt counts as running until `poll` returns its result, so that no other
             // source is tried meanwhile.
             let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());

@@ -28,7 +28,8 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn new(shared: &Shared, configuration: Configuration, resolver: Arc<Resolver>) -> Members {
         let own = shared.node.clone();
-        let (config, has_only_name) = (&shared.config, own.ip.is_unspecified() && !own.host().is_empty());
+        let config = &shared.config;
+        let has_only_name = own.ip.is_unspecified() && !own.host().is_empty();
         Members {
             announces_address: has_only_name && config.known_by_certificate,
             // To choose a source address, the replica must resolve its own host name. Do not choose one for a ported service, which does
@@ -107,7 +108,9 @@ impl Members {
 
     /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host names.
     pub(crate) fn check_addresses(&mut self, now: Instant, net: &mut PacketService) {
-        self.own_ip.into_iter().for_each(|ip| net.announce_address(ip));
+        if let Some(ip) = self.own_ip {
+            net.announce_address(ip);
+        }
         self.address_check.heard(now, &self.configuration, net.take_elsewhere(), &self.resolver);
         self.address_check.check_self(now, &self.configuration, &self.own, net.lacks_inbound_peers());
     }

@@ -103,7 +103,8 @@ impl Resolver {
     /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each address is used until a new look-up
     /// replaces it.
     pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
-        let (mut state, mut kept) = (self.state.lock(), self.kept.lock());
+        let mut state = self.state.lock();
+        let mut kept = self.kept.lock();
         kept.retain(|_, (entry, ..)| members.iter().any(|node| node.voting(true) == entry.voting(true)));
         let is_new = |(id, (_, resolved, found)): (&MemberId, &(Node, Node, Found))| {
             (!state.found.contains_key(id)).then(|| {
@@ -152,7 +153,8 @@ impl Resolver {
     }
 
     fn put(&self, node: Node, cause: Cause) {
-        let (mut state, at) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let at = Instant::now();
         state.attempts.insert((at, node.id));
         if let Some(old) = state.wanted.insert(node.id, Wanted { node, at, cause }).filter(|old| old.at != at)
         {
@@ -250,10 +252,8 @@ impl Resolver {
         let now = crate::types::Instant(0) + state.started.get_or_insert_with(Instant::now).elapsed();
         let Some(left_out) = state.said.allows(now, node.id) else { return };
         drop(state);
-        let (host, reason) = (
-            String::from_utf8_lossy(node.host()),
-            failure.as_deref().unwrap_or("the application has no address for it"),
-        );
+        let host = String::from_utf8_lossy(node.host());
+        let reason = failure.as_deref().unwrap_or("the application has no address for it");
         tracing::warn!(member = %node.id, ?host, reason, left_out, "cannot resolve the host name of a member; trying again");
     }
 
@@ -268,7 +268,8 @@ impl Resolver {
         let resolved = ask(machine, node)?;
         let looked_up = LookUps::take_last();
         let last = self.state.lock().found.get(&node.id).cloned();
-        let (is_known, is_by_name) = (last.is_some(), node.ip.is_unspecified());
+        let is_known = last.is_some();
+        let is_by_name = node.ip.is_unspecified();
         let first = || Found {
             configured: node.ip,
             ip: resolved.ip,
@@ -319,7 +320,8 @@ impl Resolver {
                 return Next::End;
             }
             let now = Instant::now();
-            let Some(&(at, member)) = state.attempts.first().filter(|_| state.held == 0) else {
+            let first = if state.held == 0 { state.attempts.first() } else { None };
+            let Some(&(at, member)) = first else {
                 if self.changed.wait(&mut state) {
                     continue;
                 }

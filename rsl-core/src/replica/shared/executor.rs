@@ -23,7 +23,8 @@ impl Shared {
     /// Returns the path of `file` to show to the application. As in the legacy library, the path starts with the working directory exactly
     /// as the program gave it. If that path no longer leads to the file, a path that does is returned instead [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
-        let (given, own) = (&self.given_dir, self.config.working_dir());
+        let given = &self.given_dir;
+        let own = self.config.working_dir();
         let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
         match file.strip_prefix(own) {
             _ if let Some(held) = held.filter(|held| !file.exists() && held.exists()) => held,

@@ -154,7 +154,7 @@ impl Replicas {
         let until = std::time::Instant::now() + patience;
         let read = |(node, shared, receiver, silent_for): (_, Arc<Shared>, Receiver<_>, _)| {
             let of_loop = receiver.recv_timeout(until.saturating_duration_since(std::time::Instant::now()));
-            Reading::new(node, &shared, of_loop.ok().filter(|_| !patience.is_zero()), silent_for)
+            Reading::new(node, &shared, if patience.is_zero() { None } else { of_loop.ok() }, silent_for)
         };
         asked.into_iter().map(read).collect()
     }
@@ -196,7 +196,7 @@ impl Reading {
         silent_for: Duration,
     ) -> Reading {
         let writing_for = shared.progress.writing_for(shared.clock.now());
-        let directory = of_loop.as_ref().filter(|_| writing_for < HANGS).map(|part| &part.directory);
+        let directory = if writing_for < HANGS { of_loop.as_ref().map(|part| &part.directory) } else { None };
         let totals = shared.counters.totals();
         Reading {
             execution_stands_for: execution_stands_for(shared, &totals),

@@ -294,7 +294,9 @@ impl FastReads {
         if for_readers {
             self.changed.notify_one();
         }
-        calls.into_iter().for_each(|call| call(Ok(())));
+        for call in calls {
+            call(Ok(()));
+        }
     }
 
     fn is_reached(&self, read: &Read) -> bool {

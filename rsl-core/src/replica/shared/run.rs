@@ -188,7 +188,8 @@ impl Shared {
     }
 
     fn with_lock(setup: &Setup, callbacks: CallbackLock) -> Shared {
-        let (config, clock) = (&setup.config, Clock::start());
+        let config = &setup.config;
+        let clock = Clock::start();
         let request_queue =
             RequestQueue::new(config.queue_limit.as_bytes(), config.max_vote_len()).timed_by(clock);
         let state =
@@ -286,7 +287,9 @@ impl Shared {
         self.mailbox.close();
         *self.life.lock() = Life::Ended { reason: reason.clone(), last };
         self.ended.notify_all();
-        self.watchers.take().into_iter().for_each(|watcher| watcher(reason.clone()));
+        for watcher in self.watchers.take() {
+            watcher(reason.clone());
+        }
     }
 
     /// Records that the replica has restarted in place. Returns the callbacks that wait for the replica to end, so that the caller can move
@@ -381,7 +384,9 @@ impl Shared {
 
     /// Ends the replica, because the application cannot continue.
     pub(crate) fn fail(&self, why: String) {
-        self.note_failure(why).into_iter().for_each(|reason| self.stop(reason));
+        if let Some(reason) = self.note_failure(why) {
+            self.stop(reason);
+        }
     }
 
     pub(crate) fn hears(&self, from: crate::types::MemberId) -> bool {

@@ -229,7 +229,8 @@ impl Counters {
 
     /// Returns everything counted since the start.
     pub(crate) fn totals(&self) -> Totals {
-        let (spans, execution) = (self.spans.lock(), self.execution.lock());
+        let spans = self.spans.lock();
+        let execution = self.execution.lock();
         Totals {
             queueing: spans.queueing,
             log_writes: spans.log_writes,

@@ -49,7 +49,8 @@ impl Setup {
             None => {}
         }
         if !self.version.has_string_ids() && !self.node.id.is_canonical_number() {
-            let (id, version) = (self.node.id, self.version);
+            let id = self.node.id;
+            let version = self.version;
             return Err(StartError::Members(MemberSetError::IdNotNumeric { id, version }));
         }
         Ok(())

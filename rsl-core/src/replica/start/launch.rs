@@ -198,7 +198,9 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
 
     *shared.awaited_port.lock() = None;
 
-    let (settings, now, mut actions) = (node_settings(setup, shared), shared.clock.now(), Vec::new());
+    let settings = node_settings(setup, shared);
+    let now = shared.clock.now();
+    let mut actions = Vec::new();
     let node = AnyNode::new(
         launcher.other_core,
         settings,
@@ -241,7 +243,8 @@ fn restore_state(
     has_identity: bool,
 ) -> Result<Started<OpenJournal>, StartError> {
     let Launcher { setup, machine, restore, .. } = launcher;
-    let (config, own_journal) = (&setup.config, setup.own_journal.as_ref());
+    let config = &setup.config;
+    let own_journal = setup.own_journal.as_ref();
     let start = Start {
         disk: setup.disk(),
         working_dir: config.working_dir(),

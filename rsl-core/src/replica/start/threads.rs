@@ -44,7 +44,8 @@ impl Callbacks<'_> {
         priority: Priority,
         mut body: impl FnMut() -> bool + Send + 'static,
     ) -> io::Result<Vec<Arc<Task>>> {
-        let (shared, span) = (Arc::clone(self.shared), self.shared.span.clone());
+        let shared = Arc::clone(self.shared);
+        let span = self.shared.span.clone();
         let mut body = move || span.in_scope(&mut body);
         let panicked = move |text| shared.stop(StopReason::Panicked(text));
         match self.spawner {
@@ -74,19 +75,18 @@ pub(crate) fn spawn(
     home: Home,
 ) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
-    let (runtime, is_hosted) = (&shared.runtime.0, matches!(home, Home::Shared(_)));
+    let runtime = &shared.runtime.0;
+    let is_hosted = matches!(home, Home::Shared(_));
     let native: Arc<dyn ThreadSpawner> =
         if is_hosted { Arc::new(Arc::clone(&runtime.transfers)) } else { Arc::clone(&runtime.threads) as _ };
-    let given = setup.spawner.as_ref().filter(|_| !setup.config.shared_callbacks);
+    let given = if setup.config.shared_callbacks { None } else { setup.spawner.as_ref() };
     let callbacks =
         Callbacks { shared, spawner: given.or((!is_hosted).then_some(&native)).map(|spawner| &**spawner) };
-    let (groups, files) = (
-        ThreadGroups {
-            resolving: Arc::new(crate::replica::peers::Resolver::new(&launcher.addresses)),
-            ..ThreadGroups::default()
-        },
-        Arc::clone(&log.files),
-    );
+    let groups = ThreadGroups {
+        resolving: Arc::new(crate::replica::peers::Resolver::new(&launcher.addresses)),
+        ..ThreadGroups::default()
+    };
+    let files = Arc::clone(&log.files);
     *groups.resolving.turn.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
     let (sender, receiver) = mpsc::channel();
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
@@ -101,8 +101,9 @@ pub(crate) fn spawn(
     };
     let threads = LoopThreads::new(driver, log, servers, own);
     let started = (|| {
-        let (for_machine, for_shared, resolver) =
-            (Arc::clone(machine), Arc::clone(shared), Arc::clone(&groups.resolving));
+        let for_machine = Arc::clone(machine);
+        let for_shared = Arc::clone(shared);
+        let resolver = Arc::clone(&groups.resolving);
         let resolve = move || {
             let _inside = for_shared.callbacks.unlocked();
             resolver.run(for_machine.state_machine(), &for_shared.mailbox)
@@ -126,10 +127,12 @@ pub(crate) fn spawn(
         attach(&shared.execution.due, task.clone());
         attach(&signal, task);
         let mut executor = ExecutionThread::new(Arc::clone(shared), Arc::clone(machine), files);
-        let polling = setup.config.polling.clone().filter(|_| !is_hosted);
+        let polling = if is_hosted { None } else { setup.config.polling.clone() };
         shared.execution.changed.set_polling(polling.is_some());
         let execute = move || {
-            polling.iter().for_each(|processors| pin(processors, Poller::Execution));
+            if let Some(processors) = &polling {
+                pin(processors, Poller::Execution);
+            }
             executor.run()
         };
         attach(
@@ -138,7 +141,8 @@ pub(crate) fn spawn(
         );
         let mut tasks = Vec::new();
         for _ in 0..setup.config.reader_thread_count() {
-            let (machine, shared) = (Arc::clone(machine), Arc::clone(shared));
+            let machine = Arc::clone(machine);
+            let shared = Arc::clone(shared);
             let read = move || {
                 let answer = |request: Option<&[u8]>, cookie| {
                     let Some(machine) = machine.state_machine() else { return };

@@ -242,7 +242,8 @@ impl<'a> Hasher<'a> {
     }
 
     fn deeper(self) -> Hasher<'a> {
-        let (depth, found) = (self.depth + 1, self.pass.found.get());
+        let depth = self.depth + 1;
+        let found = self.pass.found.get();
         if depth > found.depth {
             let too_deep = (depth > self.pass.max_depth).then_some(self.field);
             self.pass.found.set(Survey { depth, too_deep, ..found });
@@ -386,7 +387,9 @@ impl<'a> ser::Serializer for Hasher<'a> {
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<Hashed, Error> {
         let mut parts = self.parts(None, true)?;
-        bytes.iter().for_each(|byte| parts.add(integer((*byte).into()).hash));
+        for byte in bytes {
+            parts.add(integer((*byte).into()).hash);
+        }
         parts.finish()
     }
 

@@ -156,7 +156,8 @@ fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
 
 /// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
-    let (mut bytes, mut cure) = (vec![0; MAX_CHECKED], "repair its `Serialize`");
+    let mut bytes = vec![0; MAX_CHECKED];
+    let mut cure = "repair its `Serialize`";
     let mut check = || {
         let mut rest = &mut bytes[..];
         let saved = save(initial, &mut rest, json);

@@ -53,7 +53,9 @@ impl<A: Replicable> Subject<A> {
     fn kill(self) -> Home {
         let files = Files::copy(self.home.path());
         let home = self.close();
-        files.iter().for_each(Files::restore);
+        for of_member in files.iter() {
+            of_member.restore();
+        }
         home
     }
 }
@@ -85,7 +87,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })?;
         // Also test the `sync` that follows a load. This is the only case in which `sync` must store the library's metadata (`Notes`)
         // although no batch was applied.
-        let (bytes, subject) = (self.subject_at(STRIDE)?.save()?, self.origin.empty()?);
+        let bytes = self.subject_at(STRIDE)?.save()?;
+        let subject = self.origin.empty()?;
         self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
         self.restart(subject.kill(), Flaw::SyncNotDurable)
             .and_then(|subject| self.resume(&subject, STRIDE, STRIDE).map_err(Flaw::SyncNotDurable))
@@ -95,8 +98,10 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// Checks that a load leaves the library's metadata in the store (`Notes`) unchanged, and that a second load succeeds after a crash
     /// during the first.
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
-        let (subject, at) = (self.subject_at(STRIDE)?, STRIDE);
-        let (whole, mut state) = (subject.save()?, Vec::new());
+        let subject = self.subject_at(STRIDE)?;
+        let at = STRIDE;
+        let whole = subject.save()?;
+        let mut state = Vec::new();
         call(|| subject.core.read(|application| application.write_state(&mut state)))
             .map_err(Flaw::LoadDiffers)?;
         self.follow(&subject, at, at + STRIDE).map_err(Flaw::NotDeterministic)?;
@@ -185,7 +190,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// application, so a second thread also copies the files at intervals. That thread does not run on Windows, because a correct store
     /// could then fail to replace a file that the thread has open.
     fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
-        let (copies, directory) = (Mutex::new(Series::default()), subject.home.path());
+        let copies = Mutex::new(Series::default());
+        let directory = subject.home.path();
         let copy = || copies.lock().add(directory);
         thread::scope(|scope| {
             let (_applying, applied) = mpsc::channel::<()>();

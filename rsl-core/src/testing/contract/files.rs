@@ -22,7 +22,9 @@ impl Files {
     }
 
     fn read(directory: &Path) -> io::Result<Files> {
-        let (mut files, mut unread, mut bytes) = (BTreeMap::new(), vec![directory.to_owned()], 0);
+        let mut files = BTreeMap::new();
+        let mut unread = vec![directory.to_owned()];
+        let mut bytes = 0;
         while let Some(path) = unread.pop() {
             let metadata = fs::symlink_metadata(&path)?;
             bytes += metadata.len();

@@ -52,15 +52,17 @@ fn number(field: &[u8]) -> Option<u64> {
 impl<'a> Step<'a> {
     fn write(&self, has_views: bool, into: &mut Vec<u8>) {
         let mut answers = Vec::new();
-        self.answers.iter().for_each(|answer| put(answer.as_deref().unwrap_or_default(), &mut answers));
+        for answer in &self.answers {
+            put(answer.as_deref().unwrap_or_default(), &mut answers);
+        }
         let vote = self.vote.as_ref().map_or(&[][..], |vote| vote.encoded());
         let mut digest = Vec::from_iter(self.digest.into_iter().flat_map(u64::to_le_bytes));
         if self.digest.is_some() && self.scheme != 0 {
             digest.extend(self.scheme.to_le_bytes());
         }
-        [vote, self.checkpoint, &self.decree.0.to_le_bytes(), &digest, &answers]
-            .into_iter()
-            .for_each(|field| put(field, into));
+        for field in [vote, self.checkpoint, &self.decree.0.to_le_bytes(), &digest, &answers] {
+            put(field, into);
+        }
         if has_views {
             put(self.view.map(|view| format!("\x01{view}")).unwrap_or_default().as_bytes(), into);
         }
@@ -74,12 +76,14 @@ impl<'a> Step<'a> {
                 _ => return None,
             },
         };
-        let (checkpoint, decree) = (take(from)?, Decree(number(take(from)?)?));
+        let checkpoint = take(from)?;
+        let decree = Decree(number(take(from)?)?);
         let (digest, scheme) = take(from)?.split_at_checked(8).unwrap_or_default();
-        let (digest, scheme) = (number(digest), scheme.try_into().map_or(0, u32::from_le_bytes));
+        let digest = number(digest);
+        let scheme = scheme.try_into().map_or(0, u32::from_le_bytes);
         let mut answers = take(from)?;
         let answers = std::iter::from_fn(|| {
-            take(&mut answers).map(|answer| Some(answer.to_vec()).filter(|_| !answer.is_empty()))
+            take(&mut answers).map(|answer| (!answer.is_empty()).then_some(answer.to_vec()))
         });
         let view = if has_views { str::from_utf8(take(from)?).ok()?.strip_prefix('\x01') } else { None };
         Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect(), view })
@@ -236,7 +240,8 @@ fn repeat<A: Replicable>(
             .map_err(|why| Flaw::HistoryDiffers(format!("in a replay of the log, {why}")))?;
     }
     for (at, step) in steps.iter().enumerate().filter(|(_, step)| !step.checkpoint.is_empty()) {
-        let (subject, mut saved) = (origin.empty()?, step.checkpoint);
+        let subject = origin.empty()?;
+        let mut saved = step.checkpoint;
         call(|| subject.core.load(Some((&mut saved, step.decree))))
             .and_then(|()| compare(step, &subject, &Vec::new()))
             .and_then(|()| replay(&subject, &steps[at + 1..]))

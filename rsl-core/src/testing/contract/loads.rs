@@ -58,7 +58,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
         // On a busy computer, the batches may occasionally take longer than `patience`. So report that snapshots block batches only if the
         // batches time out after every snapshot.
-        let (patience, mut always_blocks) = (Duration::from_secs(1) + 2 * self.took, true);
+        let patience = Duration::from_secs(1) + 2 * self.took;
+        let mut always_blocks = true;
         self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
             let Some(snapshot) = subject.snapshot()? else {
                 always_blocks = false;
@@ -115,7 +116,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// when the alarm belonged to a lease that has been renewed. The check fails only if the state stays unchanged until just before
     /// `lost`, and then changes when the time passes `lost`.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
-        let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
+        let step = &self.steps[at - 1];
+        let restored = subject.core.alarm();
         let view_at = |batch, time| {
             let vote = vote(self.origin.decree(batch), Some(Time(time)), &[]);
             call(|| subject.core.execute(&vote, || ()))?;

@@ -90,7 +90,8 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
     };
     let show = |bytes: &[u8]| format!("`{}`", String::from_utf8_lossy(bytes).escape_debug());
     (1..).zip(expected.iter().zip(found)).find_map(|(number, (expected, found))| {
-        let (expected, found) = (expected.as_ref()?, found.as_ref()?);
+        let expected = expected.as_ref()?;
+        let found = found.as_ref()?;
         (expected != found && !varies(expected)).then(|| {
             format!("command {number} is answered with {} instead of {}", show(found), show(expected))
         })
@@ -111,7 +112,10 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
                 return Time::reaching(SystemTime::now()).max(origin.time());
             };
             let usual = Time(last.time.0 + (1000 << (2 * steps.len() / 3)));
-            last.pending_alarm().filter(|_| is_empty).unwrap_or(usual)
+            match last.pending_alarm() {
+                Some(alarm) if is_empty => alarm,
+                _ => usual,
+            }
         })
     }
 
@@ -130,17 +134,22 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         view: &'a dyn Fn(&A) -> V,
         next_time: &dyn Fn(&[Step<V>], bool) -> Time,
     ) -> Result<Self, Flaw> {
-        let (begun, subject) = (Instant::now(), origin.start()?);
-        let (mut steps, mut rest, keeps_time) = (Vec::new(), commands, subject.core.keeps_time());
+        let begun = Instant::now();
+        let subject = origin.start()?;
+        let mut steps = Vec::new();
+        let mut rest = commands;
+        let keeps_time = subject.core.keeps_time();
         for count in BATCHES.into_iter().filter(|count| keeps_time || *count > 0) {
-            let (batch, time) = (steps.len() + 1, next_time(&steps, count == 0));
+            let batch = steps.len() + 1;
+            let time = next_time(&steps, count == 0);
             let commands = rest.split_off(..count).expect("there are commands for all batches");
             let vote = vote(origin.decree(batch), keeps_time.then_some(time), commands);
             let answers = call(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails);
             let answers = answers
                 .and_then(|answers| origin.check_notes(&subject, batch).map(|()| answers))
                 .map_err(|flaw| flaw.at(&format!("in batch {batch}")))?;
-            let (view, alarm) = (subject.core.read(view), subject.core.alarm());
+            let view = subject.core.read(view);
+            let alarm = subject.core.alarm();
             steps.push(Step { vote, time, answers, view, digest: subject.digest(), alarm });
         }
         let later = SystemTime::now() + Duration::from_secs(1);
@@ -218,7 +227,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     /// the batches up to `to`.
     pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
         let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
-            let (found, expected) = (subject.core.decree(), self.origin.decree(earliest));
+            let found = subject.core.decree();
+            let expected = self.origin.decree(earliest);
             return Err(format!("the store is at decree {found}, but it has synced decree {expected}"));
         };
         self.compare(subject, at)?;

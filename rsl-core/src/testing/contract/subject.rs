@@ -98,7 +98,8 @@ impl<A: Replicable> Origin<A> {
 
     /// Opens the store in `home`, without loading its state.
     pub(super) fn open(&self, home: Home) -> Result<Subject<A>, String> {
-        let (open, store) = (Arc::clone(&self.open), home.store());
+        let open = Arc::clone(&self.open);
+        let store = home.store();
         Ok(Subject { core: call(|| Ok(Standalone::new(move || open(&store))))?, home })
     }
 

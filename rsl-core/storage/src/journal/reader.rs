@@ -61,7 +61,8 @@ impl Contents {
     }
 
     fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
-        let (mut used, mut unused) = (BTreeMap::new(), Vec::new());
+        let mut used = BTreeMap::new();
+        let mut unused = Vec::new();
         let entries = disk.list(directory)?;
         if entries.iter().any(|entry| entry.name == UNFINISHED) {
             return Err(invalid(directory, "the journal is damaged, and its repair was interrupted"));

@@ -78,7 +78,8 @@ impl EarlierRuns {
 /// absolute, or both be relative to the same directory.
 #[must_use]
 pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
-    let (from, to): (Vec<_>, Vec<_>) = (directory.components().collect(), journal.components().collect());
+    let from: Vec<_> = directory.components().collect();
+    let to: Vec<_> = journal.components().collect();
     let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
     let path: PathBuf = if !journal.is_absolute() || from[..common].iter().any(is_name) {

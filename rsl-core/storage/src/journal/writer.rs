@@ -257,7 +257,9 @@ impl Journal {
 /// Writes a block of `FileNote`s at `offset` of the journal file `number`, and syncs it. Returns the offset after the block.
 fn write_notes(file: &dyn DiskFile, number: u64, offset: u64, notes: &[FileNote]) -> io::Result<u64> {
     let mut block = JournalBlock::default();
-    notes.iter().for_each(|note| block.note(*note));
+    for note in notes {
+        block.note(*note);
+    }
     let bytes = block.finish(number);
     file.write_at(offset, bytes)?;
     file.sync()?;

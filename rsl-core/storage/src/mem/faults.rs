@@ -144,7 +144,8 @@ impl MemDisk {
         let mut state = self.state();
         state.epoch += 1;
         state.locked.clear();
-        (state.power, state.off) = (None, false);
+        state.power = None;
+        state.off = false;
     }
 
     /// Simulates a power failure and a reboot. `failure` chooses which unsynced changes survive.

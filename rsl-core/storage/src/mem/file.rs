@@ -168,12 +168,9 @@ impl DiskFile for MemFile {
     fn discard(&self, offset: u64, length: u64) {
         let Ok(mut state) = self.writing() else { return };
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-        state.files[self.id]
-            .live
-            .iter_mut()
-            .skip(index(offset))
-            .take(index(length))
-            .for_each(|byte| *byte = 0);
+        for byte in state.files[self.id].live.iter_mut().skip(index(offset)).take(index(length)) {
+            *byte = 0;
+        }
     }
 
     fn sync(&self) -> io::Result<()> {

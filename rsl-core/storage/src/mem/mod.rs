@@ -108,7 +108,8 @@ impl State {
             for (_, change) in &mut changes {
                 match change {
                     NameChange::Set { path, from, .. } => {
-                        (*path, *from) = (moved(path), from.as_ref().map(moved))
+                        *path = moved(path);
+                        *from = from.as_ref().map(moved);
                     }
                     NameChange::Remove(path) => *path = moved(path),
                 }
@@ -144,7 +145,8 @@ impl MemDisk {
     pub fn put(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.state();
         let id = state.files.len();
-        let (live, durable) = (bytes.to_vec(), bytes.to_vec());
+        let live = bytes.to_vec();
+        let durable = bytes.to_vec();
         state.files.push(Content { live, durable, ..Content::default() });
         state.names.insert(path.to_owned(), id);
         state.durable_names.insert(path.to_owned(), id);
@@ -234,7 +236,8 @@ impl Disk for MemDisk {
             }
             (OpenMode::Read | OpenMode::Write, found) => found.ok_or(io::ErrorKind::NotFound)?,
         };
-        let (epoch, handle) = (state.epoch, Arc::clone(&state.files[id].handles));
+        let epoch = state.epoch;
+        let handle = Arc::clone(&state.files[id].handles);
         drop(state);
         let writable = mode != OpenMode::Read;
         Ok(Arc::new(MemFile { disk: self.clone(), id, epoch, writable, _handle: handle }))

@@ -13,7 +13,8 @@ use crate::types::{Ballot, Decree, MemberId};
 
 impl Replay<'_> {
     pub(super) fn choose_checkpoint(&mut self, target: &mut dyn RestoreTarget) -> Result<(), RestoreError> {
-        let (listing, limit) = (self.listing, self.limit);
+        let listing = self.listing;
+        let limit = self.limit;
         // Set once a read has failed, because the application may then hold a partly loaded checkpoint.
         let mut holds_damage = false;
         // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and usable at the next start.
@@ -163,9 +164,12 @@ impl Replay<'_> {
     /// Checks the checkpoint's configuration number against the logs. This is needed directly after a reconfiguration, when the header's
     /// `next_vote` is a placeholder and has no configuration number to compare with.
     fn check_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
-        let Some(configuration) = header.configuration.as_ref().filter(|_| is_placeholder(header)) else {
+        let Some(configuration) = header.configuration.as_ref() else {
             return Ok(());
         };
+        if !is_placeholder(header) {
+            return Ok(());
+        }
         let executed = header.executed;
         for &log in self.listing.logs.iter().rev().filter(|log| **log <= executed.next()) {
             let path = self.path.join(FileName::Log(log).to_string());

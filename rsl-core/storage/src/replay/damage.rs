@@ -1,7 +1,7 @@
 //! Handles log damage that other members can repair. The replay stops before the damage, and the replica does not vote until it has fetched
 //! the rest. The caller must enable this repair. Otherwise startup fails, as in the legacy library [STOR-30] [HARD-375].
 
-use super::records::Current;
+use super::records::CurrentLog;
 use super::{Replay, ScannedLog};
 use crate::format::{LogEnd, PAGE, Promise, ReadAt, Tail, TailRecord, read_exact_at};
 use crate::outcome::{Note, RestoreError, RestoreReason};
@@ -48,7 +48,7 @@ impl Replay<'_> {
     pub(super) fn end_history(
         &mut self,
         error: RestoreError,
-        log: Current<'_>,
+        log: CurrentLog<'_>,
         offset: u64,
     ) -> Result<(), RestoreError> {
         if !self.can_repair(&error) {
@@ -79,7 +79,8 @@ impl Replay<'_> {
             // The previous log ended in a bad record that might have been a torn write. Treat that record as damage too.
             before.is_damaged = true;
         }
-        let (name, path) = (log.name, log.path.to_owned());
+        let name = log.name;
+        let path = log.path.to_owned();
         if offset == 0 || log.repeats || !self.logs_after_gap.is_empty() {
             self.logs_after_gap.push(name);
         } else {
@@ -99,7 +100,7 @@ impl Replay<'_> {
     /// interrupted write, because it could never start otherwise.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(
         &self,
-        log: &Current<'_>,
+        log: &CurrentLog<'_>,
         file: &S,
         offset: u64,
         tail: &TailRecord,

@@ -1,7 +1,7 @@
 //! Handles a gap in the logs, and the log records after it, when the only checkpoint that covers the gap is damaged [HARD-374].
 
 use super::Replay;
-use super::records::{Current, promise_of_next_configuration};
+use super::records::{CurrentLog, promise_of_next_configuration};
 use crate::directory::Directory;
 use crate::format::{Promise, Record, copy_mark};
 use crate::outcome::{RestoreError, RestoreReason};
@@ -52,7 +52,7 @@ impl Replay<'_> {
     /// after the gap. Otherwise startup fails [HARD-374] [HARD-375].
     pub(super) fn gap(
         &mut self,
-        current: &Current<'_>,
+        current: &CurrentLog<'_>,
         offset: u64,
         found: &Vote,
         expected: Decree,
@@ -90,7 +90,7 @@ impl Replay<'_> {
     /// The usual ordering rules still apply [HARD-375]. A second gap is allowed only if another unusable checkpoint covers it.
     pub(super) fn record_after_gap(
         &mut self,
-        current: &mut Current<'_>,
+        current: &mut CurrentLog<'_>,
         offset: u64,
         record: Record,
     ) -> Result<(), RestoreError> {

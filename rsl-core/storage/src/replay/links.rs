@@ -5,7 +5,7 @@
 //! can also mean that the previous votes came from a deposed primary. The replay checks for the second case before it executes those votes.
 
 use super::Replay;
-use super::records::Current;
+use super::records::CurrentLog;
 use crate::directory::Directory;
 use crate::disk::OpenMode;
 use crate::format::{FileName, LogScanner, Record};
@@ -23,7 +23,8 @@ impl Replay<'_> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) -> Result<(), RestoreReason> {
-        let (previous, found) = (self.accepted.position(), vote.position());
+        let previous = self.accepted.position();
+        let found = vote.position();
         let before = found.decree.previous();
         if before > self.executed && !self.unexecuted(before).is_some_and(|last| vote.may_follow(last)) {
             return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
@@ -43,7 +44,12 @@ impl Replay<'_> {
     }
 
     /// Refuses the linked vote at `offset` if it would cause the execution of votes that may not have been chosen.
-    pub(super) fn check_link(&self, vote: &Vote, log: &Current<'_>, offset: u64) -> Result<(), RestoreError> {
+    pub(super) fn check_link(
+        &self,
+        vote: &Vote,
+        log: &CurrentLog<'_>,
+        offset: u64,
+    ) -> Result<(), RestoreError> {
         let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));
         if !is_other || !self.logs_after_gap.is_empty() {
             return Ok(());
@@ -61,7 +67,7 @@ impl Replay<'_> {
     /// Returns the accepted vote for `decree`, unless that decree is already executed.
     fn unexecuted(&self, decree: Decree) -> Option<&Vote> {
         let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
-        tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
+        if decree > self.executed { tail.find(|own| own.decree() == decree) } else { None }
     }
 
     /// Looks for a stale vote among the unexecuted votes before `vote`, and returns its decree. A vote is stale if the checkpoint or a
@@ -121,7 +127,10 @@ impl Replay<'_> {
     /// Returns the decree of the last checkpoint copied from another member, ignoring checkpoints newer than the loaded one. Up to that
     /// decree, the logs may hold stale linked votes that were never chosen, and that no later record replaces.
     pub(crate) fn last_copy(&self) -> Option<Decree> {
-        let loaded = self.checkpoint.as_ref().filter(|_| self.last_chosen > Decree::ZERO)?;
+        let loaded = self.checkpoint.as_ref()?;
+        if self.last_chosen == Decree::ZERO {
+            return None;
+        }
         let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);
         marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
     }

@@ -38,7 +38,8 @@ impl Replay<'_> {
             return;
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
-        let (held, proved) = (self.accepted.decree(), self.progress.chosen);
+        let held = self.accepted.decree();
+        let proved = self.progress.chosen;
         // The replica may already know that it must fetch all decrees up to the one in the progress file. In that case the logs are missing
         // because the replica itself set them aside, so do not report a new loss.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);

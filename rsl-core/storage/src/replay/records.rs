@@ -14,7 +14,7 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::{EncodeError, Header, Vote};
 
 /// The log that the replay is reading.
-pub(super) struct Current<'a> {
+pub(super) struct CurrentLog<'a> {
     pub(super) path: &'a Path,
     pub(super) name: Decree,
     /// Whether the replay has used any Vote or Decision record of this log.
@@ -34,7 +34,7 @@ pub(super) struct Current<'a> {
     pub(super) highest_ballot: Ballot,
 }
 
-impl Current<'_> {
+impl CurrentLog<'_> {
     pub(super) fn scanned(mut self, end: LogEnd) -> ScannedLog {
         self.indexed.end = end.offset;
         ScannedLog { indexed: self.indexed, end, highest_ballot: self.highest_ballot, is_damaged: false }
@@ -83,7 +83,7 @@ impl Replay<'_> {
     }
 
     /// Whether the next record of the log may have been written over preallocated zeroes.
-    pub(super) const fn is_over_zeroes(&self, log: &Current<'_>) -> bool {
+    pub(super) const fn is_over_zeroes(&self, log: &CurrentLog<'_>) -> bool {
         self.settings.zeroes_ahead > 0 || log.has_links
     }
 
@@ -104,7 +104,7 @@ impl Replay<'_> {
         let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
         let mut scanner = LogScanner::new(&*file).map_err(failed)?;
         let indexed = IndexedLog::closed(name, Arc::clone(self.disk));
-        let mut current = Current {
+        let mut current = CurrentLog {
             path: &path,
             name,
             used: false,
@@ -118,7 +118,8 @@ impl Replay<'_> {
         let end = loop {
             // All records of this log were durable before a newer log was started.
             scanner = scanner.over_zeroes(self.is_over_zeroes(&current) && is_last);
-            let (offset, reached) = (scanner.offset(), self.last_vote.max(Some(self.executed)));
+            let offset = scanner.offset();
+            let reached = self.last_vote.max(Some(self.executed));
             match self.next_record(&mut current, &mut scanner, target, save_to) {
                 Ok(None) if self.is_done() => return Ok(()),
                 Ok(None) if self.last_vote > reached => current.advanced_to = scanner.offset(),
@@ -146,7 +147,7 @@ impl Replay<'_> {
     /// Reads a record, or returns the end of the log.
     fn next_record<S: ReadAt + ?Sized>(
         &mut self,
-        current: &mut Current<'_>,
+        current: &mut CurrentLog<'_>,
         scanner: &mut LogScanner<'_, S>,
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
@@ -169,7 +170,10 @@ impl Replay<'_> {
             replaces = current.indexed.last() > Some(vote.decree());
             self.last_chosen = self.last_chosen.max(vote.chosen_before());
         }
-        if let Some(found) = vote.filter(|vote| !replaces && !current.indexed.takes(vote.decree)) {
+        if let Some(found) = vote
+            && !replaces
+            && !current.indexed.takes(found.decree)
+        {
             let expected = self.last_vote.unwrap_or_default().next();
             return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
         }
@@ -191,7 +195,7 @@ impl Replay<'_> {
 
     fn record(
         &mut self,
-        current: &mut Current<'_>,
+        current: &mut CurrentLog<'_>,
         offset: u64,
         record: Record,
         target: &mut dyn RestoreTarget,
@@ -199,7 +203,8 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let is_first_vote = !current.has_votes;
         current.has_votes |= matches!(record, Record::Vote(_));
-        current.has_links |= matches!(&record, Record::Vote(vote) if vote.is_linked());
+        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
+        current.has_links |= is_linked;
         let fail = |reason| RestoreError::at(current.path, offset, reason);
         let position = record.position();
         if position.ballot == Ballot::EMPTY {
@@ -227,7 +232,6 @@ impl Replay<'_> {
         }
         // Detect decree 0 in a replay that has no checkpoint. That decree counts as accepted, but is never executed [HARD-369].
         let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
-        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already belongs to a later
         // configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
@@ -238,27 +242,16 @@ impl Replay<'_> {
             self.has_replaced |= position.decree > self.executed;
             return Ok(());
         }
-        if !matches!(record, Record::Prepare(_)) {
-            self.last_configuration =
-                record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
+        match &record {
+            Record::Vote(vote) => self.last_configuration = vote.header().configuration,
+            Record::Decision(header) => self.last_configuration = header.configuration.saturating_add(1),
+            Record::Prepare(_) => {}
         }
-        // Handle a linked vote (one that identifies its predecessor) whose decree is already executed. `replaces` means that this vote
-        // supersedes the unexecuted votes. `is_again` means that this vote proposes the last executed decree again.
-        let replaces =
-            is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
-        let is_again =
-            is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
-        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the checkpoint is ahead of the log,
-        // either because the checkpoint was copied or because the log was repaired.
-        let may_be_ahead =
-            self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
-        self.has_replaced |=
-            is_linked && may_be_ahead && position.decree < self.executed && self.executed < current.name;
-        if replaces {
-            self.replace_accepted().map_err(|error| fail(error.into()))?;
-        }
-        if is_again && let Record::Vote(vote) = &record {
-            self.accepted = vote.clone();
+        if let Record::Vote(vote) = &record
+            && is_linked
+            && position.decree <= self.executed
+        {
+            self.linked_vote_of_executed(vote, current.name).map_err(fail)?;
         }
         if position.decree <= self.executed && !(is_first && self.executed == Decree::ZERO) {
             return Ok(());
@@ -274,6 +267,24 @@ impl Replay<'_> {
                 self.vote(vote, target, save_to).map_err(fail)
             }
         }
+    }
+
+    /// Handles a linked vote in `log` whose decree is already executed. It supersedes the unexecuted votes.
+    fn linked_vote_of_executed(&mut self, vote: &Vote, log: Decree) -> Result<(), RestoreReason> {
+        let repeats_last_executed = vote.decree() == self.executed && self.accepted.decree() >= self.executed;
+        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the checkpoint is ahead of the log, either because the checkpoint was copied or because the log was repaired.
+        let may_be_ahead =
+            self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
+        if may_be_ahead && vote.decree() < self.executed && self.executed < log {
+            self.has_replaced = true;
+        }
+        if self.accepted.decree() > self.executed {
+            self.replace_accepted()?;
+        }
+        if repeats_last_executed {
+            self.accepted = vote.clone();
+        }
+        Ok(())
     }
 
     /// Whether the decree of `vote` may come next in the log. After a torn vote, the next vote must repeat the torn vote's decree
@@ -351,7 +362,10 @@ impl Replay<'_> {
     ) {
         // Do not save a checkpoint while the member list is empty, because a replica could not start from that checkpoint.
         let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
-        if let Some(directory) = save_to.filter(|_| is_asked && can_save) {
+        if is_asked
+            && can_save
+            && let Some(directory) = save_to
+        {
             self.save(directory, next, target);
         }
     }

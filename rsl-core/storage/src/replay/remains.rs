@@ -31,7 +31,8 @@ impl Remains {
         let header = record.header();
         let configuration = header.configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         if configuration > self.configuration {
-            (self.configuration, self.members) = (configuration, self.proposed.take());
+            self.configuration = configuration;
+            self.members = self.proposed.take();
         }
         if !matches!(record, Record::Decision(_)) {
             self.promised = self.promised.max(header.ballot);

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::records::{Current, promise_of_next_configuration};
+use super::records::{CurrentLog, promise_of_next_configuration};
 use super::{Hidden, Replay};
 use crate::disk::OpenMode;
 use crate::format::{
@@ -16,7 +16,7 @@ impl Replay<'_> {
     /// Handles what follows the last intact record of a log.
     pub(super) fn check_end<S: ReadAt + ?Sized>(
         &mut self,
-        log: &Current<'_>,
+        log: &CurrentLog<'_>,
         file: &S,
         end: &LogEnd,
         is_last: bool,
@@ -86,7 +86,7 @@ impl Replay<'_> {
     /// inside the damaged record. Overestimating the ballot only costs an election, whereas underestimating it loses a vote.
     fn find_records_after<S: ReadAt + ?Sized>(
         &mut self,
-        log: &Current<'_>,
+        log: &CurrentLog<'_>,
         scanner: &mut LogScanner<'_, S>,
         offset: u64,
         damaged: Option<&TailRecord>,
@@ -98,7 +98,8 @@ impl Replay<'_> {
         // `reached` and the decrees of the unusable checkpoints.
         let reached = accepted.decree.max(self.executed);
         let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
-        let (mut last, mut promised) = (accepted, self.promised);
+        let mut last = accepted;
+        let mut promised = self.promised;
         let believed = damaged.filter(|damaged| {
             let own = damaged.header.position();
             let fits = own.decree >= reached && own.decree <= known.next();
@@ -122,7 +123,8 @@ impl Replay<'_> {
             prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
         }
         let mut found = None;
-        let (mut end, mut is_more_damaged) = (offset + PAGE, false);
+        let mut end = offset + PAGE;
+        let mut is_more_damaged = false;
         let beyond = |at: u64, record: &Record| {
             is_more_damaged |= at > end;
             end = at + record.padded_len();

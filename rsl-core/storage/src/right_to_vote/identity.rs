@@ -101,8 +101,9 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
         ));
     }
     let record = read_record(disk, directory).ok()??;
-    let ((first, last), what, section) =
-        (record.differs?, record.differs_in.difference(), record.differs_in.section());
+    let (first, last) = record.differs?;
+    let what = record.differs_in.difference();
+    let section = record.differs_in.section();
     let place =
         if first == last { format!("decree {first}") } else { format!("the decrees {first} to {last}") };
     Some(format!("its replica has {what} than a majority, in {place}, and has stopped (see {section})"))

@@ -222,7 +222,8 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn take_over(&self) -> io::Result<Vec<Takeover>> {
-        let (disk, dir) = (&*self.disk, self.path());
+        let disk = &*self.disk;
+        let dir = self.path();
         let found = Takeover::find(disk, dir)?;
         for takeover in &found {
             // A damaged identity file is handled elsewhere during startup.

@@ -60,7 +60,8 @@ impl BackupFile<'_> {
     /// When the checkpoint is incomplete or damaged, or cannot be written. Any earlier backup is then kept.
     pub fn write_checkpoint(self, checkpoint: &mut dyn Read) -> io::Result<Decree> {
         self.replace(|file, _| {
-            let (mut piece, mut offset) = (Vec::new(), 0);
+            let mut piece = Vec::new();
+            let mut offset = 0;
             while checkpoint.take(1 << 20).read_to_end(&mut piece)? > 0 {
                 file.write_at(offset, &piece)?;
                 offset += piece.len() as u64;

@@ -71,7 +71,9 @@ impl LogsAfter {
     pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
         let limit = self.last_needed(until)?;
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
-        let (mut time, mut is_too_late, mut last_count) = (self.time.unwrap_or(0), false, 0);
+        let mut time = self.time.unwrap_or(0);
+        let mut is_too_late = false;
+        let mut last_count = 0;
         let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
             if self.time.is_some() {
                 time = (self.timekeeping.after)(time, vote);
@@ -81,7 +83,8 @@ impl LogsAfter {
                 return;
             }
             let mut requests: Vec<Bytes> = vote.requests().collect();
-            (cut.position, last_count) = (CommandPosition::after(vote.decree()), vote.request_count());
+            cut.position = CommandPosition::after(vote.decree());
+            last_count = vote.request_count();
             if let Until::Position(at) = until
                 && at.decree == vote.decree()
                 && at.index < last_count

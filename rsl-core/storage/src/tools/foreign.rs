@@ -28,9 +28,11 @@ fn proposed_next(backup: &CheckpointHeader) -> Option<&Vote> {
 fn up_to_backup(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -> Option<String> {
     let decree = backup.executed;
     let after = Decree(names.iter().rfind(|name| **name < decree)?.0.saturating_sub(1));
-    let (mut time, mut ballots) = (0, [Ballot::EMPTY; 2]);
+    let mut time = 0;
+    let mut ballots = [Ballot::EMPTY; 2];
     let end = read_chosen(&logs.disk, &logs.dir, after, decree, &mut |vote| {
-        (time, ballots) = ((logs.timekeeping.after)(time, vote), [ballots[1], vote.ballot()]);
+        time = (logs.timekeeping.after)(time, vote);
+        ballots = [ballots[1], vote.ballot()];
     });
     if end.last < decree {
         return None;
@@ -51,7 +53,8 @@ fn after_backup(backup: &CheckpointHeader, logs: &LogsAfter) -> Option<String> {
     let limit = backup.executed.next().next();
     let end =
         read_chosen(&logs.disk, &logs.dir, backup.executed, limit, &mut |vote| votes.push(vote.clone()));
-    let (first, number) = (votes.first()?, backup.configuration.as_ref()?.number);
+    let first = votes.first()?;
+    let number = backup.configuration.as_ref()?.number;
     let found = first.header().configuration;
     // The logs may be one configuration ahead: the backup of a state on disk can omit a membership change at its last decree.
     if found != number && !(may_be_made(backup) && found.checked_sub(1) == Some(number)) {

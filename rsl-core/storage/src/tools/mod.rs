@@ -39,7 +39,8 @@ pub type Usable<'a> = &'a mut dyn FnMut(&mut CheckpointReader) -> bool;
 /// # Errors
 /// When a replica uses the directory, the disk fails, or the converted directory fails verification.
 pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -> io::Result<ConversionPlan> {
-    let (disk, dir) = (conversion.disk, conversion.dir);
+    let disk = conversion.disk;
+    let dir = conversion.dir;
     // A dry run takes no lock, because locking writes a file.
     let _lock = if dry_run { None } else { Some(disk.lock(dir).map_err(io::Error::other)?) };
     let mut plan = ConversionPlan::default();
@@ -84,7 +85,10 @@ pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
 /// When the disk fails.
 pub fn create_directories(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     if let Err(error) = disk.create_dir(path) {
-        let parent = path.parent().filter(|_| error.kind() == io::ErrorKind::NotFound).ok_or(error)?;
+        if error.kind() != io::ErrorKind::NotFound {
+            return Err(error);
+        }
+        let parent = path.parent().ok_or(error)?;
         create_directories(disk, parent)?;
         disk.create_dir(path)?;
     }

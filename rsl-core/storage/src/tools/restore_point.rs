@@ -81,7 +81,8 @@ impl RestorePoint {
         let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
         let (file, mut reader, state) = open_backup(&**disk, backup)?;
         reader.rewind().map_err(failed(backup))?;
-        let (time, header) = ((timekeeping.of_state)(&mut reader), reader.header().clone());
+        let time = (timekeeping.of_state)(&mut reader);
+        let header = reader.header().clone();
         let (names, source) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
         let logs = LogsAfter {
             disk: Arc::clone(disk),
@@ -93,13 +94,15 @@ impl RestorePoint {
         if let Some(why) = contradiction(&header, &logs, &names) {
             return Err(refused(format!("the logs belong to another history than the backup: {why}")));
         }
-        let (mut sum, mut first) = (Checksum::new(), None);
+        let mut sum = Checksum::new();
+        let mut first = None;
         let mut keep = |decree, requests: Vec<Bytes>| {
             add(&mut sum, decree, &requests);
             first.get_or_insert(requests);
         };
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
-        let (backup_path, requests) = (backup.to_owned(), sum.value());
+        let backup_path = backup.to_owned();
+        let requests = sum.value();
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
         // Also collect the skipped commands from the logs, because an archive may lack the file that lists those commands. Read the logs to
         // their end, because the entry that skips a command may come after the restore point.
@@ -178,7 +181,8 @@ impl RestorePoint {
             Some(requests) => votes.with_requests(header.executed.next(), requests),
             None => votes.change(header.executed.next(), member.members),
         };
-        (header.next_vote, header.promised) = (first.map_err(RewriteError::from)?, votes.0.ballot);
+        header.next_vote = first.map_err(RewriteError::from)?;
+        header.promised = votes.0.ballot;
 
         let checkpoint = own.join(FileName::Checkpoint(header.executed).to_string());
         let unfinished = with_suffix(&checkpoint, ".tmp");
@@ -243,13 +247,15 @@ impl RestorePoint {
 
     /// Writes the log durably, and verifies it by reading it as a starting replica would.
     fn write_log(&self, own: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
-        let (disk, path) = (&self.logs.disk, own.join(self.log_name()));
+        let disk = &self.logs.disk;
+        let path = own.join(self.log_name());
         let mut log = NewLog::create(&**disk, &path).map_err(failed(&path))?;
-        let (mut written, mut last) = (Ok(()), self.header.executed);
+        let mut written = Ok(());
+        let mut last = self.header.executed;
         let mut keep = |decree, requests| {
             if written.is_ok() {
-                (written, last) =
-                    (log.append(votes.with_requests(decree, requests).map(Record::Vote)), decree);
+                written = log.append(votes.with_requests(decree, requests).map(Record::Vote));
+                last = decree;
             }
         };
         let refused = |reason| BackupError::Logs { path: self.logs.dir.clone(), reason };

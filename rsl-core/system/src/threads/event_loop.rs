@@ -277,7 +277,10 @@ impl EventLoop {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     let text = format!("the event loop cannot wait for sockets: {error}");
-                    return clients.all.values_mut().for_each(|one| one.client.panicked(text.clone()));
+                    for one in clients.all.values_mut() {
+                        one.client.panicked(text.clone());
+                    }
+                    return;
                 }
             }
             for event in &events {

@@ -36,7 +36,9 @@ pub fn wake_together(body: impl FnOnce()) {
     struct Woken;
     impl Drop for Woken {
         fn drop(&mut self) {
-            LATER.take().into_iter().flatten().for_each(|sleeper| sleeper.wake_now());
+            for sleeper in LATER.take().into_iter().flatten() {
+                sleeper.wake_now();
+            }
         }
     }
     let is_outermost = |later: &RefCell<Option<Vec<_>>>| {

@@ -155,7 +155,9 @@ impl Workers {
 
     /// Wakes `wanted` threads, and starts new threads if too few are idle.
     fn add_threads(self: &Arc<Self>, state: &mut State, wanted: usize) {
-        (0..wanted.min(state.idle)).for_each(|_| _ = self.work.notify_one());
+        for _ in 0..wanted.min(state.idle) {
+            self.work.notify_one();
+        }
         for _ in state.idle..wanted {
             if state.threads >= MAX_THREADS && !self.is_for_callbacks {
                 return;

@@ -43,7 +43,10 @@ impl Appends {
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
-            let (note, after) = self.note.as_mut().filter(|_| is_due)?;
+            let (note, after) = self.note.as_mut()?;
+            if !is_due {
+                return None;
+            }
             *after = None;
             return Some(*note);
         };

@@ -126,11 +126,13 @@ impl BatchDelay {
             _ => 1,
         };
         self.sent = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
-        (self.sent_at, self.leaves_at) = (now, None);
+        self.sent_at = now;
+        self.leaves_at = None;
         if role != Role::Primary {
             self.pace.forget_votes();
             if role == Role::Secondary && self.sent > 0 {
-                (self.phase, self.full) = (Phase::Voting { until: now + VOTE_TIMEOUT.0 }, usize::MAX);
+                self.phase = Phase::Voting { until: now + VOTE_TIMEOUT.0 };
+                self.full = usize::MAX;
             }
         } else if self.sent > 0 {
             self.pace.sent(now);
@@ -147,8 +149,9 @@ impl BatchDelay {
     /// event loop to be woken once enough requests have arrived.
     fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
-        let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
-            return request_queue.want(self.full) >= self.full && self.is_pipelining;
+        let next_at = match self.pace.next_at(now) {
+            Some(at) if self.may_overlap() => at,
+            _ => return request_queue.want(self.full) >= self.full && self.is_pipelining,
         };
         let waiting = request_queue.want(1);
         if waiting > 0 && now >= next_at {

@@ -66,7 +66,8 @@ impl Leading {
         }
         self.attempts.note_success(poll);
         let term = (status.configuration, status.promised);
-        let (due_since, confirming) = (self.due_since.take(), self.confirming.take());
+        let due_since = self.due_since.take();
+        let confirming = self.confirming.take();
         if status.role != Role::Primary || !cx.state.request_queue.is_open() {
             self.confirmed.clear();
             return PrimaryReport::default();
@@ -87,7 +88,8 @@ impl Leading {
             let (_, since, heard) = confirming.filter(|(of, ..)| *of == term).unwrap_or_else(begin);
             if lists.present.has_majority(|member| notes.has_followed(status, member, since)) {
                 report.confirmed.clone_from(&heard);
-                (self.confirmed, self.confirming) = (heard, Some(begin()));
+                self.confirmed = heard;
+                self.confirming = Some(begin());
             } else {
                 self.confirming = Some((term, since, heard));
             }
@@ -114,8 +116,8 @@ impl Leading {
         due_since: Option<Decree>,
     ) -> Obstacle {
         let Poll { now, own, status, lists, notes, peers, .. } = *poll;
-        let (term, wanted) =
-            ((status.configuration, status.promised), offer.map_or(&lists.wanted, |offer| &offer.members));
+        let term = (status.configuration, status.promised);
+        let wanted = offer.map_or(&lists.wanted, |offer| &offer.members);
         if self.attempts.follow(cx, now, wanted) {
             return Obstacle::Changing;
         }

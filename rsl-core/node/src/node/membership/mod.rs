@@ -147,7 +147,7 @@ impl Lists {
             configuration: self.number,
             members: self.present.clone(),
             wanted,
-            obstacle: obstacle.filter(|_| self.has_wish),
+            obstacle: if self.has_wish { obstacle } else { None },
         }
     }
 }
@@ -184,7 +184,7 @@ impl Wishes {
         let is_plain = |lists: &Lists| !lists.has_wish && lists.present.nodes.iter().all(Node::is_voting);
         let lists = Lists::of(configuration);
         let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
-        self.plain_from = ends_ours.or(self.plain_from).filter(|_| is_plain(&lists));
+        self.plain_from = if is_plain(&lists) { ends_ours.or(self.plain_from) } else { None };
         self.lists = lists;
         self.poll_at = Some(now);
         self.notes.enter(now, configuration);
@@ -214,7 +214,8 @@ impl Wishes {
 
     /// Returns the current members. During a membership change, also returns the target members and what the change is waiting for.
     pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
-        let (own, status) = (cx.settings.engine.member, &cx.core.status());
+        let own = cx.settings.engine.member;
+        let status = &cx.core.status();
         let poll =
             Poll { now, own, status, lists: &self.lists, notes: &self.notes, peers, has_caller: false };
         self.lists.shown(Some(poll.obstacle()))
@@ -235,13 +236,16 @@ impl Wishes {
         actions: &mut Vec<Action>,
     ) {
         let Wishes { lists, notes, open, leading, .. } = self;
-        let (own, status) = (cx.settings.engine.member, &cx.core.status());
+        let own = cx.settings.engine.member;
+        let status = &cx.core.status();
         // Start from this member's previous `MemberNote`. If this member is the primary, that message holds the progress report that local
         // callers read.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
-        (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
+        echo.round = notes.round;
+        echo.promised = status.promised.member;
+        echo.heard = notes.heard(now);
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
         note.is_ready = status.state_configuration == lists.number && is_ready;
@@ -253,7 +257,9 @@ impl Wishes {
         notes.take(now, own, note.clone());
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: note.is_asking };
         let PrimaryReport { obstacle, asker, confirmed } = leading.lead(cx, &poll);
-        (note.obstacle, note.obstacle_of, note.echo) = (obstacle, asker, Some(Echo { confirmed, ..echo }));
+        note.obstacle = obstacle;
+        note.obstacle_of = asker;
+        note.echo = Some(Echo { confirmed, ..echo });
         notes.take(now, own, note.clone());
 
         let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
@@ -267,8 +273,8 @@ impl Wishes {
             let is_quick =
                 is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
             self.poll_at = is_quick.then(|| now + POLL_INTERVAL);
-            let (header, members) =
-                (peers.identity.header(&cx.core), lists.present.nodes.iter().map(|node| node.id));
+            let header = peers.identity.header(&cx.core);
+            let members = lists.present.nodes.iter().map(|node| node.id);
             for peer in members
                 .filter(|peer| *peer != own && peers.has_feature(*peer, Announcement::WISHES) == Some(true))
             {
@@ -278,8 +284,9 @@ impl Wishes {
                 ));
             }
         }
-        if let Some(obstacle) =
-            note.obstacle.as_ref().filter(|_| lists.has_wish && now.since(notes.entered_at) >= ALERT_DELAY)
+        if let Some(obstacle) = note.obstacle.as_ref()
+            && lists.has_wish
+            && now.since(notes.entered_at) >= ALERT_DELAY
         {
             cx.reports.tell_unfinished_change(now, obstacle);
         }
@@ -295,7 +302,10 @@ impl Wishes {
         let has_begun = status.accepted.ballot != Ballot::EMPTY;
         let decree =
             self.plain_from.take_if(|_| has_begun && matches!(role, Role::Primary | Role::Secondary));
-        if let Some(decree) = decree.filter(|_| !cx.core.is_pipelining() && !cx.state.stored.is_on()) {
+        if let Some(decree) = decree
+            && !cx.core.is_pipelining()
+            && !cx.state.stored.is_on()
+        {
             cx.events.push(if role == Role::Primary {
                 Event::CopyCheckpoint(decree)
             } else {

@@ -140,7 +140,8 @@ impl Open {
         if let Err(why) = members.verify(status.version) {
             return WishState::Invalid(why.to_string());
         }
-        let (is_forced, newcomers) = (self.wish.is_forced, self.wish.newcomers.clone());
+        let is_forced = self.wish.is_forced;
+        let newcomers = self.wish.newcomers.clone();
         let state = self.wait(view, view.asker == Some(view.own));
         if let WishState::Offered(_) = state {
             self.goal = Some(goal);
@@ -160,7 +161,7 @@ impl Open {
             }
             _ => false,
         };
-        self.blocked_since = self.blocked_since.or(Some(*now)).filter(|_| is_blocked);
+        self.blocked_since = if is_blocked { self.blocked_since.or(Some(*now)) } else { None };
         if self.blocked_since.is_some_and(|since| now.since(since) >= OBSTACLE_TIMEOUT) {
             WishState::Refused(obstacle.clone())
         } else {

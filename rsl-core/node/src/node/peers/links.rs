@@ -100,7 +100,8 @@ impl Links {
         if self.moving.is_empty() && self.deadline().is_none_or(|at| now < at) {
             return;
         }
-        let (peers, version) = (environment.links(), cx.core.version());
+        let peers = environment.links();
+        let version = cx.core.version();
         for peer in &peers {
             if self.moving.contains(&peer.member) && self.takes_receipt(now, peer) {
                 let header = Header::new(version, cx.settings.engine.member, Decree::ZERO, 0, Ballot::EMPTY);
@@ -180,12 +181,14 @@ impl Links {
     /// Records a reply on the connection to a member. Returns whether the reply announces a new maximum size for log entries.
     pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
-        (link.silence, link.pause) = (None, Duration::ZERO);
+        link.silence = None;
+        link.pause = Duration::ZERO;
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
         let before = limit(link);
         link.answered_at = link.answered_at.and(Some(now));
         if Announcement::fits(message) {
-            (link.announcement, link.answered_at) = (word.copied(), Some(now));
+            link.announcement = word.copied();
+            link.answered_at = Some(now);
         }
         limit(link) != before
     }
@@ -223,16 +226,20 @@ impl Links {
     /// Whether to tell the peer now that its long message is arriving. No such receipt is sent while packets are
     /// queued, because it would arrive too late.
     pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
-        let link =
-            self.links.get_mut(&peer.member).filter(|link| link.has_receipts() && link.receipt_at <= now);
-        link.filter(|_| peer.unsent == 0).map(|link| link.receipt_at = now + RECEIPT_INTERVAL).is_some()
+        let Some(link) = self.links.get_mut(&peer.member) else { return false };
+        let is_due = link.has_receipts() && link.receipt_at <= now && peer.unsent == 0;
+        if is_due {
+            link.receipt_at = now + RECEIPT_INTERVAL;
+        }
+        is_due
     }
 
     /// Schedules the resend after a connection has ended. The backoff avoids sending the same long message over and over to a peer that
     /// closes every connection.
     pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
-        (link.silence, link.answered_at) = (None, None);
+        link.silence = None;
+        link.answered_at = None;
         if link.reset_at.is_none() {
             link.reset_at = Some(now + link.pause);
             link.pause = (link.pause * 2).clamp(FIRST_RESEND_PAUSE, self.patience);
@@ -249,10 +256,10 @@ impl Links {
                 due.push((*member, Remedy::SendAgain));
             }
             let silence = link.silence.take_if(|silence| silence.until <= now);
-            match silence.filter(|_| {
-                peers.iter().any(|peer| peer.member == *member && peer.connected && peer.unsent == 0)
-            }) {
+            let has_sent_all = |peer: &PeerLink| peer.member == *member && peer.connected && peer.unsent == 0;
+            match silence {
                 None => {}
+                Some(_) if !peers.iter().any(has_sent_all) => {}
                 Some(Silence { is_probed: false, .. }) => {
                     link.silence = Some(Silence { until: now + self.patience, is_probed: true });
                     due.push((*member, Remedy::Probe));

@@ -81,7 +81,8 @@ impl Sources {
     /// Decides whether to copy the checkpoint that a peer offers in its status.
     #[must_use]
     pub fn judge(&self, offered: &LogRange, files: &Files) -> Offer {
-        let (decree, size) = (offered.checkpointed_decree, offered.checkpoint_size);
+        let decree = offered.checkpointed_decree;
+        let size = offered.checkpoint_size;
         let has_own =
             || files.directory().disk().open(&files.checkpoint_path(decree), OpenMode::Read).is_ok();
         if decree < self.at_least {

@@ -84,10 +84,14 @@ impl Absences {
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();
         let peers =
             status.state_members.nodes.iter().map(|node| node.id).filter(|member| *member != self.own);
-        for member in peers.filter(|_| status.role == Role::Primary) {
-            let counts =
-                status.votes.iter().any(|(voter, vote)| *voter == member && now.since(vote.at) < self.lately);
-            causes.insert(member, (!counts).then(|| self.cause(now, member, status.promised).to_owned()));
+        if status.role == Role::Primary {
+            for member in peers {
+                let counts = status
+                    .votes
+                    .iter()
+                    .any(|(voter, vote)| *voter == member && now.since(vote.at) < self.lately);
+                causes.insert(member, (!counts).then(|| self.cause(now, member, status.promised).to_owned()));
+            }
         }
         self.absent.retain(|member, _| causes.contains_key(member));
         self.excuses.retain(|member, _| self.absent.contains_key(member));

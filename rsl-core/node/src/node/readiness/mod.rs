@@ -66,7 +66,7 @@ pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
     let is_told = cx.core.role() == Role::Inactive
         || trouble.reported.is_some()
         || cx.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
-    let unready = unready(cx, trouble, now).filter(|_| !is_told);
+    let unready = if is_told { None } else { unready(cx, trouble, now) };
     report(&mut cx.absences, &cx.state, cx.settings.engine.member, &cx.core.status(), unready, now);
 }
 

@@ -77,7 +77,8 @@ impl Generations {
         };
         // Count the entries that this member already knows it has lost as part of its log. Otherwise that known loss would make its
         // directory look outdated.
-        let (reach, missing) = (core.reach(), core.has_held());
+        let reach = core.reach();
+        let missing = core.has_held();
         Generations {
             own: record.generation,
             remembered: None,
@@ -119,7 +120,8 @@ impl Generations {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }
-        (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Reach::ALL);
+        self.is_in_doubt = !self.is_in_doubt;
+        self.began_with = Reach::ALL;
         // Also make the new generation higher than the newest decree. The generation then exceeds all earlier generations of this member,
         // even those that no peer has reported. A founder has no earlier generation, so it skips this step.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
@@ -202,7 +204,8 @@ impl Generations {
     /// nothing.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
-        (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
+        reminder.generation = generation;
+        reminder.ballot = Some(held.ballot);
         if self.has_reported(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
             reminder.held_in_this_run = Some(held.decree);
         } else {
@@ -216,8 +219,8 @@ impl Generations {
     pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
-        let (demand, known) =
-            (Demand { generation, held }, self.members.get(&member).map(|known| known.demand));
+        let demand = Demand { generation, held };
+        let known = self.members.get(&member).map(|known| known.demand);
         if !self.peers.contains(&member) || generation > MAX_GENERATION {
             return;
         }
@@ -253,7 +256,8 @@ impl Generations {
                 record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
             }
         }
-        (self.has_new_generation, self.has_progress) = (false, false);
+        self.has_new_generation = false;
+        self.has_progress = false;
     }
 }
 

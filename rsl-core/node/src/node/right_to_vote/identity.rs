@@ -83,8 +83,11 @@ impl IdentityState {
     ) -> IdentityState {
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_prepared = record.note_prepared(core.reached().0, &recovered.voting_configuration, checkpoint);
-        let (file, mut generations) = (record.identity, Generations::new(&record, core));
-        is_prepared.then(|| generations.note_unwritten());
+        let file = record.identity;
+        let mut generations = Generations::new(&record, core);
+        if is_prepared {
+            generations.note_unwritten();
+        }
         let mut announcement =
             Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
@@ -119,7 +122,7 @@ impl IdentityState {
 
     /// Returns the deadline for the next call of [`step`](Self::step).
     pub(crate) fn deadline(&self, core: &Engine) -> Option<Instant> {
-        self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
+        if self.writing.is_none() { self.machine.deadline(view(core)) } else { None }
     }
 
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
@@ -149,7 +152,10 @@ impl IdentityState {
                     .to_owned(),
             );
         }
-        let (member, _) = self.machine.doubts().filter(|_| core.role() != Role::Inactive)?;
+        let (member, _) = self.machine.doubts()?;
+        if core.role() == Role::Inactive {
+            return None;
+        }
         let has_other_list = core.waits_for() == Some(Wait::OtherMembers);
         (!has_other_list).then(|| {
             format!(
@@ -161,7 +167,9 @@ impl IdentityState {
 
     /// Adopts the set identity that another member has reported, without waiting for a majority, because an operator has vouched.
     pub(crate) fn vouch(&mut self, now: Instant, core: &Engine, actions: &mut Vec<Action>) {
-        self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
+        if let Some((_, set)) = self.machine.doubts() {
+            self.adopt(now, set, core, actions);
+        }
         self.record.past.has_lost_identity = false;
     }
 
@@ -298,11 +306,13 @@ impl IdentityState {
 
     /// Builds the `Statement` that describes this replica's configuration and history to other members.
     pub(crate) fn statement(&self, core: &Engine, history: &History) -> Statement {
-        let (mut statement, past) = (Statement::default(), &self.record.past);
+        let mut statement = Statement::default();
+        let past = &self.record.past;
         statement.incarnation = self.machine.announcement().incarnation;
         statement.configuration = self.configuration.number;
         statement.has_majority = core.is_primary() || core.role() == Role::Secondary;
-        (statement.voted_in, statement.is_founder) = (past.voted_in, past.is_founder(core.reached().0));
+        statement.voted_in = past.voted_in;
+        statement.is_founder = past.is_founder(core.reached().0);
         statement.has_met_history = past.has_met_history;
         if core.version().has_configuration() {
             statement.list = ListHash::of(&self.configuration.members);
@@ -336,19 +346,28 @@ impl IdentityState {
         let is_unwritten = self.generations.is_unwritten(false);
         self.saving = Some(decree);
         self.publish();
-        is_unwritten.then(|| self.generations.note_unwritten());
+        if is_unwritten {
+            self.generations.note_unwritten();
+        }
     }
 
     /// Updates the identity record and the announcement after the engine has run. Called before any resulting vote is logged or sent.
     pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
-        is_due.then(|| self.remember_releases());
-        let ((newest, number), has_other_voting_status) = (core.reached(), self.generations.follow(core));
+        if is_due {
+            self.remember_releases();
+        }
+        let (newest, number) = core.reached();
+        let has_other_voting_status = self.generations.follow(core);
         let has_own_list = !self.has_other_list_for(number);
-        let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
+        let is_sound = !core.must_relearn();
+        let past = &mut self.record.past;
         let has_founded = has_other_voting_status && is_sound && core.has_founded();
-        has_founded.then(|| past.found(newest));
-        if let Some(other) =
-            self.files.history_beside.as_ref().filter(|_| has_founded && newest.decree == Decree::ZERO)
+        if has_founded {
+            past.found(newest);
+        }
+        if has_founded
+            && newest.decree == Decree::ZERO
+            && let Some(other) = self.files.history_beside.as_ref()
         {
             tracing::error!(
                 alert = true,
@@ -382,9 +401,11 @@ impl IdentityState {
         let has_generation = self.generations.own() != self.record.generation;
 
         let now = (core.is_primary(), self.files.current_checkpoint());
-        let checkpoint = now.1.filter(|_| now.1 != self.announced.1 || is_due);
+        let checkpoint = if now.1 != self.announced.1 || is_due { now.1 } else { None };
         let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
-        copy.into_iter().for_each(|decree| *self.history.lock() = History::resume(decree, &self.copying));
+        if let Some(decree) = copy {
+            *self.history.lock() = History::resume(decree, &self.copying);
+        }
         let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
         let is_unbound = is_provisional && std::mem::replace(&mut self.bound_to, now.1) != now.1;
         if has_founded || has_other_past || has_generation || copy.is_some() {
@@ -400,7 +421,8 @@ impl IdentityState {
 
     /// Records that the engine has entered this configuration.
     pub(crate) fn enter(&mut self, core: &Engine, configuration: &Configuration, actions: &mut Vec<Action>) {
-        let (nodes, own) = (&configuration.members.nodes, self.record.identity.member);
+        let nodes = &configuration.members.nodes;
+        let own = self.record.identity.member;
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
         self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
@@ -420,7 +442,8 @@ impl IdentityState {
 
     pub(crate) fn note_difference(&mut self, difference: Option<(Subject, (Decree, Decree))>) {
         let (subject, decrees) = difference.unzip();
-        (self.record.differs_in, self.record.differs) = (subject.unwrap_or(Subject::Requests), decrees);
+        self.record.differs_in = subject.unwrap_or(Subject::Requests);
+        self.record.differs = decrees;
         self.write_first();
     }
 
@@ -445,13 +468,15 @@ impl IdentityState {
             let settled_at = claim.settled.map_or(0, |_| environment.date().as_secs());
             self.record.identity = self.record.identity.claiming(claim, settled_at);
         }
-        (self.writing, self.progress_at) = (Some(Write { claim }), now + WRITE_INTERVAL);
+        self.writing = Some(Write { claim });
+        self.progress_at = now + WRITE_INTERVAL;
         self.publish();
         Some(Action::StoreIdentity)
     }
 
     fn ask(&self, core: &Engine) -> Action {
-        let (status, own) = (core.status(), self.record.identity.member);
+        let status = core.status();
+        let own = self.record.identity.member;
         let accepted = status.accepted;
         let header = Header::new(status.version, own, accepted.decree, status.configuration, accepted.ballot);
         Action::Send(Destination::AllPeers, Message::StatusQuery(header))
@@ -463,10 +488,15 @@ impl IdentityState {
         if !is_durable {
             self.retry_at = now + WRITE_RETRY_DELAY;
             self.generations.note_unwritten();
-            return claim.into_iter().for_each(|_| self.machine.not_stored(now));
+            if claim.is_some() {
+                self.machine.not_stored(now);
+            }
+            return;
         }
         let Some(claim) = claim else { return };
-        if let Some(set) = claim.settled.filter(|_| self.machine.settled().is_none()) {
+        if let Some(set) = claim.settled
+            && self.machine.settled().is_none()
+        {
             tracing::info!(%set, "the identity of the replica set is settled");
         }
         self.machine.stored(now, claim);
@@ -479,7 +509,8 @@ impl IdentityState {
         self.machine.set_voting_status(self.generations.voting_status());
         self.machine.set_statement(statement);
         let mut supplement = Supplement::default();
-        (supplement.began_with, supplement.met) = (self.generations.began_with(), self.founders_met());
+        supplement.began_with = self.generations.began_with();
+        supplement.met = self.founders_met();
         self.machine.set_supplement(supplement);
         let greeting = Header { configuration: 1, ..self.header(core) };
         Action::Announce(Box::new((*self.machine.announcement(), Message::StatusQuery(greeting))))

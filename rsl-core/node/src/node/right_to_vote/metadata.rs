@@ -119,7 +119,8 @@ impl DirectoryMetadata {
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !must_relearn) {
             self.order(MetadataWrite::ForgetVouch);
-            (self.is_vouched, self.has_used_vouch) = (false, true);
+            self.is_vouched = false;
+            self.has_used_vouch = true;
         }
         if mark != self.return_mark {
             self.order(MetadataWrite::Returning(mark));

@@ -87,7 +87,8 @@ impl Member {
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
-        let (kind, member) = (message.kind(), message.header().member);
+        let kind = message.kind();
+        let member = message.header().member;
         let identity = &mut self.identity;
         let is_adrift = identity.is_adrift(&cx.core);
         let machine = &mut identity.machine;
@@ -126,9 +127,11 @@ impl Member {
             return;
         }
         let machine = &mut identity.machine;
-        machine.take_alerts().iter().for_each(|alert| tracing::error!("{alert}"));
-        let (caller, is_there) =
-            (machine.caller(&from, member).copied(), machine.is_at_its_address(&from, member, announcement));
+        for alert in machine.take_alerts() {
+            tracing::error!("{alert}");
+        }
+        let caller = machine.caller(&from, member).copied();
+        let is_there = machine.is_at_its_address(&from, member, announcement);
         let statement = announcement.and_then(|word| word.statement.as_ref());
         let has_set =
             || caller.is_some_and(|caller| caller.settled.is_some() && caller.settled == machine.settled());
@@ -162,7 +165,9 @@ impl Member {
         if from.direction == Direction::Outbound {
             self.note_answer(cx, now, &message, announcement);
         }
-        (kind == Kind::Summary).then(|| self.summaries.note_sign_of(now, member));
+        if kind == Kind::Summary {
+            self.summaries.note_sign_of(now, member);
+        }
         if is_adrift && !self.may_take_from(cx, now, &arrival, &message, actions) {
             return;
         }
@@ -203,10 +208,14 @@ impl Member {
         {
             self.wishes.note_answer(header.member, header.configuration);
         }
-        let (member, links) = (message.header().member, &mut self.links);
-        let (before, has_other_limit) = (links.process(member), links.answered(now, message, announcement));
+        let member = message.header().member;
+        let links = &mut self.links;
+        let before = links.process(member);
+        let has_other_limit = links.answered(now, message, announcement);
         let is_new_process = links.process(member) != before;
-        is_new_process.then(|| self.service.note_news());
+        if is_new_process {
+            self.service.note_news();
+        }
         self.summaries.has_answer |=
             announcement.is_some() && (is_new_process || message.kind() != Kind::ReadIndexResponse);
         if has_other_limit {
@@ -251,11 +260,14 @@ impl Member {
         // `caller` is only the member's last known process. A replica of another set may have taken over the address since then.
         let is_author =
             |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
-        let Some(caller) = arrival.caller.filter(is_author).filter(|_| has_sample && arrival.is_of_set)
-        else {
+        let Some(caller) = arrival.caller.filter(is_author) else {
             return;
         };
-        let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
+        if !has_sample || !arrival.is_of_set {
+            return;
+        }
+        let history = cx.state.history.lock();
+        let differences = &mut self.summaries.differences;
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
             // Add 1 to each checksum, so that the sample does not start with 0. A leading 0 would mean that the values are history hashes
@@ -299,9 +311,12 @@ impl Member {
         // Trust the sender's log position `held` only after the sender has identified itself on this connection. Until then,
         // `arrival.caller` may describe a process that has exited.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
-        let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
+        let held = if is_known { held } else { None };
+        let generations = &mut identity.generations;
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
-            held.into_iter().for_each(|_| generations.forget(arrival.member));
+            if held.is_some() {
+                generations.forget(arrival.member);
+            }
             return Ok(());
         };
         if self.summaries.differences.of_process(caller.member, caller.incarnation).is_some() {
@@ -311,7 +326,9 @@ impl Member {
         {
             return Err(Refusal::OldDirectory);
         }
-        if let Some(held) = held.filter(|_| caller.settled == identity.machine.settled()) {
+        if let Some(held) = held
+            && caller.settled == identity.machine.settled()
+        {
             generations.remember(caller, held);
         }
         Ok(())
@@ -326,7 +343,8 @@ impl Member {
         refusal: Refusal,
         actions: &mut Vec<Action>,
     ) {
-        let (Arrival { from, member, .. }, kind) = (*arrival, message.kind());
+        let Arrival { from, member, .. } = *arrival;
+        let kind = message.kind();
         if kind != Kind::Reminder && (self.refusals.told.insert(from.connection) || kind == Kind::StatusQuery)
         {
             self.remind(cx, arrival, Some(refusal), actions);
@@ -371,20 +389,22 @@ impl Member {
         let lacks = caller.voting_status == Some(VotingStatus::InDoubt)
             || refusal == Some(Refusal::OldDirectory)
             || identity.generations.is_old(&caller);
-        let (history, mut reminder) = (cx.state.history.lock(), Reminder::default());
+        let history = cx.state.history.lock();
+        let mut reminder = Reminder::default();
         let has_demand = is_member && lacks && identity.generations.remind(&caller, &mut reminder);
         let mut statement = identity.statement(&cx.core, &history);
         let may_yield = refusal == Some(Refusal::OtherSet)
             && identity.is_provisional()
             && !cx.core.must_relearn()
             && !cx.state.differs();
-        let theirs = arrival.statement.filter(|_| is_member || may_yield);
+        let theirs = if is_member || may_yield { arrival.statement } else { None };
         let answer = theirs.and_then(|theirs| history.answer(&theirs.history));
         let continues = |theirs: &Statement| answer.is_some() && !history.differs_from(&theirs.history);
-        reminder.continues_history = theirs.filter(|_| may_yield).map(continues);
+        reminder.continues_history = if may_yield { theirs.map(continues) } else { None };
         statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
-        (reminder.incarnation, reminder.refusal, reminder.statement) =
-            (caller.incarnation, refusal, Some(statement));
+        reminder.incarnation = caller.incarnation;
+        reminder.refusal = refusal;
+        reminder.statement = Some(statement);
         let to = match arrival.from.direction {
             Direction::Outbound => Destination::Peer(caller.member),
             Direction::Inbound | Direction::Learn => Destination::Connection(arrival.from.connection),
@@ -403,7 +423,9 @@ impl Member {
         mut message: Named,
         actions: &mut Vec<Action>,
     ) {
-        let (Arrival { from, member, is_there, .. }, mut arrival, mut held) = (*arrival, *arrival, None);
+        let Arrival { from, member, is_there, .. } = *arrival;
+        let mut arrival = *arrival;
+        let mut held = None;
         if let Named::Summary(_, summary) = &mut message {
             self.hear_history(
                 cx,
@@ -413,8 +435,8 @@ impl Member {
                 std::mem::take(&mut summary.checksums),
             );
             let is_sender = |caller: &&mut Caller| caller.incarnation == summary.incarnation;
-            if let Some(caller) =
-                arrival.caller.as_mut().filter(is_sender).filter(|_| summary.held > Decree::ZERO)
+            if let Some(caller) = arrival.caller.as_mut().filter(is_sender)
+                && summary.held > Decree::ZERO
             {
                 // The cached voting status may date from before the set was founded, because secondaries seldom query each other. The
                 // summary is newer, so it replaces that status.
@@ -450,7 +472,8 @@ impl Member {
     /// Handles a `Reminder`, in which another member reports whether it accepts this replica, and what it remembers about this replica.
     fn take_reminder(&mut self, cx: &mut Context, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
         self.hear_history(cx, now, arrival, reminder.statement.as_ref(), Vec::new());
-        let (member, identity) = (arrival.member, &mut self.identity);
+        let member = arrival.member;
+        let identity = &mut self.identity;
         let theirs = reminder.statement.map_or(0, |stated| stated.configuration);
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
@@ -488,7 +511,8 @@ impl Member {
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
-        let (Arrival { from, member, .. }, identity) = (*arrival, &self.identity);
+        let Arrival { from, member, .. } = *arrival;
+        let identity = &self.identity;
         if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
             // The peer has not answered the first message on this connection, so its identity is unverified. Drop this message, and query
             // the peer's status.

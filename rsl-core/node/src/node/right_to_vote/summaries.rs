@@ -72,7 +72,8 @@ impl Summaries {
     }
 
     pub(crate) fn take(&mut self, cx: &mut Context, member: MemberId, summary: Summary) {
-        let (own, mut addresses) = (cx.settings.engine.member, cx.state.client_addresses.lock());
+        let own = cx.settings.engine.member;
+        let mut addresses = cx.state.client_addresses.lock();
         addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
         // The address is copied, because a slice would keep the whole receive buffer alive.
         let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
@@ -116,9 +117,12 @@ impl Summaries {
                 links.expect_answer(now, link.member);
                 actions.push(probe(&cx.core, link.member));
             }
-            let Some(incarnation) = links.summarized_process(link.member).filter(|_| link.connected) else {
+            let Some(incarnation) = links.summarized_process(link.member) else {
                 continue;
             };
+            if !link.connected {
+                continue;
+            }
             let last = self.sent.get(&link.member).filter(|sent| sent.incarnation == incarnation);
             let silent_since = last.map_or(now, |sent| sent.silent_since);
             let is_urgent = wants_checkpoint.is_some() || self.differences.of(link.member).is_some();
@@ -130,9 +134,10 @@ impl Summaries {
                 cx.reports.tell_no_summaries(now, link.member);
             }
             let mut summary = Summary::default();
-            (summary.incarnation, summary.generation) =
-                (identity.machine.announcement().incarnation, identity.generations.own());
-            (summary.held, summary.statement) = (self.held, Some(identity.statement(&cx.core, &history)));
+            summary.incarnation = identity.machine.announcement().incarnation;
+            summary.generation = identity.generations.own();
+            summary.held = self.held;
+            summary.statement = Some(identity.statement(&cx.core, &history));
             summary.ballot = Some(cx.core.reach().ballot);
             if identity.differs().is_none() {
                 summary.checksums = history.sample();
@@ -156,7 +161,8 @@ impl Summaries {
         now: Instant,
         mut findings: Vec<Finding>,
     ) {
-        let (Summaries { differences, refuted, .. }, members) = (&mut *self, &cx.members);
+        let Summaries { differences, refuted, .. } = &mut *self;
+        let members = &cx.members;
         differences.compare(now, |decree| cx.state.history.lock().after(decree));
         let judged = || differences.judge(now, cx.settings.engine.member, members);
         let of_requests = refuted.map(Difference::Own).or_else(judged);
@@ -167,7 +173,9 @@ impl Summaries {
             cx.state.differs.store(true, Ordering::Relaxed);
             cx.events.insert(0, Event::Differs);
         }
-        findings.iter().for_each(|finding| cx.reports.tell_difference(now, *finding));
+        for finding in &findings {
+            cx.reports.tell_difference(now, *finding);
+        }
         self.findings = findings;
     }
 }

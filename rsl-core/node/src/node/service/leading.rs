@@ -48,7 +48,8 @@ pub(super) struct Leading {
 
 impl Leading {
     pub(super) const fn note_new_process(&mut self) {
-        (self.has_new_process, self.to_reproduce) = (true, None);
+        self.has_new_process = true;
+        self.to_reproduce = None;
     }
 }
 
@@ -124,8 +125,9 @@ impl Service {
             .filter(|at| *at >= applied.checked_at.max(Decree(1)));
         let leading = &mut self.leading;
         let can_check = traits.has_digest && are_all_able;
-        leading.awaited_after = after.filter(|_| can_check);
-        (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
+        leading.awaited_after = if can_check { after } else { None };
+        leading.to_reproduce = to_reproduce;
+        leading.unrecorded = unrecorded;
         leading.higher_version =
             (to_reproduce.is_some() && is_reproduced && do_all_count && !has_verdict).then_some(lowest);
         leading.checks_after.take_if(|before| *before != applied.ended_check);
@@ -147,7 +149,8 @@ impl Service {
             && now >= self.leading.version_at
             && self.submit_own(cx, Kind::Version(version), None).is_ok()
         {
-            (self.leading.higher_version, self.leading.version_at) = (None, now + REPEAT_PAUSE);
+            self.leading.higher_version = None;
+            self.leading.version_at = now + REPEAT_PAUSE;
         }
         let (last, again_at) = self.leading.submitted;
         if let Some(record) = self.leading.unrecorded.take()
@@ -158,7 +161,8 @@ impl Service {
         }
         if !cx.state.request_queue.is_open() {
             // Forget the pending digest requests, because they may have been lost when this member stopped leading.
-            (self.leading.checks_after, self.leading.demanded_after) = (None, None);
+            self.leading.checks_after = None;
+            self.leading.demanded_after = None;
             return;
         }
         let is_demanded = self.leading.awaited_after > self.leading.demanded_after;
@@ -171,7 +175,8 @@ impl Service {
         let before = cx.state.service.applied.lock().ended_check;
         if self.submit_own(cx, Kind::Check { is_demanded }, None).is_ok() {
             let leading = &mut self.leading;
-            (leading.is_check_due, leading.has_new_process) = (false, false);
+            leading.is_check_due = false;
+            leading.has_new_process = false;
             leading.checks_after = Some(before);
             leading.demanded_after = leading.demanded_after.max(leading.awaited_after);
             leading.check_at = now + CHECK_PAUSE;

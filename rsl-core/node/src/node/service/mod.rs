@@ -169,7 +169,10 @@ impl Service {
 
     /// Returns the last report of `member`, or `None` if the member is disconnected or the report is stale.
     fn report_of(&self, member: MemberId) -> Option<&ServiceReport> {
-        self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
+        if !self.present.contains(&member) {
+            return None;
+        }
+        self.heard.get(&member).map(|heard| &heard.report)
     }
 
     fn state_of(&self, member: MemberId) -> Option<&StateReport> {
@@ -274,7 +277,8 @@ impl Service {
     }
 
     fn find_present(&mut self, cx: &Context, peers: Peers<'_>, now: Instant, environment: &dyn Environment) {
-        let (members, links) = (&cx.members, peers.links);
+        let members = &cx.members;
+        let links = peers.links;
         self.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
         self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < REPORT_LIFETIME);
         self.sent.retain(|member, _| members.contains(*member));
@@ -304,11 +308,12 @@ impl Service {
                 Named::ServiceAnswer(header, self.report(cx, peers, now, Some(member)).with_digests_moved());
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
-        let (applied, clock) = (cx.state.service.applied.lock(), self.clock);
+        let applied = cx.state.service.applied.lock();
+        let clock = self.clock;
         let decree = applied.answers.last();
         let digests = (applied.digests.back().map(|(at, _)| *at), self.wanted_digest(cx, &applied));
         let state = self.state_report(cx, &applied);
-        let verdict = (state.is_sound, applied.reproduced().filter(|_| state.is_chosen));
+        let verdict = (state.is_sound, if state.is_chosen { applied.reproduced() } else { None });
         let checked = checked(cx, &applied);
         drop(applied);
         let is_urgent =
@@ -365,9 +370,11 @@ impl Service {
         now: Instant,
         receiver: Option<MemberId>,
     ) -> ServiceReport {
-        let (shared, mut report) = (&cx.state.service, ServiceReport::default());
+        let shared = &cx.state.service;
+        let mut report = ServiceReport::default();
         report.incarnation = peers.identity.machine.announcement().incarnation;
-        (report.sent_at, report.version) = (now, shared.traits.get().map_or(0, |traits| traits.version));
+        report.sent_at = now;
+        report.version = shared.traits.get().map_or(0, |traits| traits.version);
         let own = self.clock.shows(now);
         report.clock = own.0;
         report.majority_clock = shared
@@ -376,11 +383,11 @@ impl Service {
             .filter(|clock| !clock.is_hearsay)
             .map_or(0, |clock| clock.reached(own, now).0);
         report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
-        let (applied, stopped_for) =
-            (shared.applied.lock(), peers.identity.differs().map(|(subject, _)| subject));
+        let applied = shared.applied.lock();
+        let stopped_for = peers.identity.differs().map(|(subject, _)| subject);
         let executes = !cx.state.progress.lacks_state() && !cx.state.differs();
         report.reproduced = applied.reproduced().map(|decree| if executes { decree } else { Decree::ZERO });
-        report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| executes);
+        report.wants_digest_after = if executes { self.wanted_digest(cx, &applied) } else { None };
         report.digest_took = Some(applied.digest_took);
         let is_sound = report.state.insert(self.state_report(cx, &applied)).is_sound;
         let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
@@ -403,7 +410,8 @@ impl Service {
     }
 
     fn state_report(&self, cx: &Context, applied: &Applied) -> StateReport {
-        let (agreement, kind) = (&applied.agreement, applied.agreement.kind.unwrap_or_default());
+        let agreement = &applied.agreement;
+        let kind = applied.agreement.kind.unwrap_or_default();
         StateReport {
             set_version: applied.rules.version,
             applied_by: agreement.applied_by,
@@ -437,7 +445,8 @@ impl Service {
             Order::ChooseState => self.choose_state(cx, now),
         }?;
         // Make the event loop run again at once.
-        (self.has_news, cx.wants_links) = (true, true);
+        self.has_news = true;
+        cx.wants_links = true;
         Ok(())
     }
 

@@ -170,7 +170,8 @@ impl Service {
             // Write the skipped command's position to `repairs.dat` before the log on disk shows the `Skip` request as committed. Otherwise
             // a replay could execute that command.
             self.store_repairs(cx);
-            (self.has_news, cx.wants_links) = (true, true);
+            self.has_news = true;
+            cx.wants_links = true;
         }
     }
 
@@ -190,8 +191,10 @@ impl Service {
             Apply::Status { is_primary: true }
                 if self.repairing.counts && cx.state.progress.lacks_state() =>
             {
-                (self.repairing.leads, self.repairing.has_proposed) = (true, false);
-                (self.has_news, cx.wants_links) = (true, true);
+                self.repairing.leads = true;
+                self.repairing.has_proposed = false;
+                self.has_news = true;
+                cx.wants_links = true;
                 // The application is not told that this replica has become primary. Replace the notification with an order to resume
                 // execution.
                 *apply = Apply::Hold(false);
@@ -247,16 +250,19 @@ impl Service {
         now: Instant,
         is_periodic: bool,
     ) -> Option<StopReason> {
-        if let Some(position) = self.agreed_skip(cx).filter(|_| self.repairing.leads)
+        if let Some(position) = self.agreed_skip(cx)
+            && self.repairing.leads
             && !mem::replace(&mut self.repairing.has_proposed, true)
         {
-            let (payload, token) = (Kind::Skip(position).bare(None), RequestToken(Cookie::NONE.0));
+            let payload = Kind::Skip(position).bare(None);
+            let token = RequestToken(Cookie::NONE.0);
             let request = Request { payload, token, exclusive: true, last_decree: false };
             cx.events.push(Event::Command(Command::Replicate(vec![request])));
         }
         let mut restarts = mem::take(&mut self.repairing.has_order);
         self.follow_choice(cx);
-        let (state, repairing) = (&cx.state, &mut self.repairing);
+        let state = &cx.state;
+        let repairing = &mut self.repairing;
         let lacks_state = state.progress.lacks_state();
         // Keep voting during a repair, even without a state. The set may need this member to commit a `Skip` request. The member whose
         // state is being copied may also need this member to find out which entries are committed.
@@ -284,7 +290,8 @@ impl Service {
             Some(Repair::Skip { position, .. }) if lacks_state && repairs.skips.contains(&position) => {
                 tracing::warn!("the members have agreed to skip the command at position {position}");
                 RareBranch::SkipAgreed.reached();
-                (repairs.pending, restarts) = (None, true);
+                repairs.pending = None;
+                restarts = true;
             }
             Some(_) if !lacks_state && !restarts => {
                 // For a state in memory, the repair is complete only after a checkpoint. Otherwise a restart would lose the copied state.
@@ -302,7 +309,10 @@ impl Service {
         }
         drop(repairs);
         self.store_repairs(cx);
-        if let Some(waits_for) = self.awaited_repair(cx).filter(|_| is_periodic && !restarts) {
+        if let Some(waits_for) = self.awaited_repair(cx)
+            && is_periodic
+            && !restarts
+        {
             cx.reports.tell_repair(now, &waits_for);
         }
         restarts.then_some(StopReason::CheckpointCopied)

@@ -32,14 +32,15 @@ fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
 
 impl Service {
     pub(super) fn watch_clocks(&mut self, cx: &mut Context, peers: Peers<'_>, now: Instant) {
-        let (own, heard) = (cx.settings.engine.member, &self.heard);
+        let own = cx.settings.engine.member;
+        let heard = &self.heard;
         let voters = || cx.members.voters().map(|node| node.id);
         // A member with an earlier release does not report its clock, so assume that its clock equals this replica's.
         let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
         let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
         let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
-        let (as_own, quorum) =
-            (voters().filter(|member| is_as_own(*member)).count(), voters().count() / 2 + 1);
+        let as_own = voters().filter(|member| is_as_own(*member)).count();
+        let quorum = voters().count() / 2 + 1;
         let clocks = LatestClock::clocks(&others, (self.clock, as_own), quorum);
         let of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, of_set, now);
@@ -63,9 +64,13 @@ impl Service {
     /// Returns how far two clocks are ahead of the majority's clock: first the local clock (in seconds), then the time of the set. Returns
     /// `None` if the application keeps no time, or too few clocks are known.
     pub(super) fn skew(&self, cx: &Context, now: Instant) -> Option<(f64, Duration)> {
-        let (shared, own) = (&cx.state.service, self.clock.shows(now));
-        let clock = *shared.clock.lock();
-        let reached = clock.filter(|_| shared.has_time())?.reached(own, now);
+        let shared = &cx.state.service;
+        let own = self.clock.shows(now);
+        let clock = (*shared.clock.lock())?;
+        if !shared.has_time() {
+            return None;
+        }
+        let reached = clock.reached(own, now);
         let after = |one: Time, other: Time| Duration::from_micros(one.0.saturating_sub(other.0));
         let skew = after(own, reached).as_secs_f64() - after(reached, own).as_secs_f64();
         Some((skew, after(shared.applied.lock().time, reached)))

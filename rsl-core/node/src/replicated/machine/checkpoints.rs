@@ -52,7 +52,8 @@ impl<A: Application> Core<A> {
     ) -> io::Result<()> {
         let (from, decree) = saved.unzip();
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
-        let (service, version) = (host.service(), self.traits.version);
+        let service = host.service();
+        let version = self.traits.version;
         service.attach(self.traits);
         *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
         let load = |state: &mut State<A>| state.load(from, position, version, host);
@@ -72,7 +73,8 @@ impl<A: Application> Core<A> {
         // The digests of the replaced state say nothing about the loaded state.
         applied.digests.clear();
         applied.left_out = Some(applied.checked_at);
-        (applied.delegated, applied.last_delegated) = (None, None);
+        applied.delegated = None;
+        applied.last_delegated = None;
         applied.agreement = Agreement::new(service.digest_kind());
         let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         applied.joined_at = None;
@@ -95,7 +97,9 @@ impl<A: Application> Core<A> {
     ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
         self.keep_witness();
         let mut loaded = State::new(create());
-        self.canary.lock().iter_mut().for_each(|canary| canary.see_new(&loaded.application));
+        if let Some(canary) = self.canary.lock().as_mut() {
+            canary.see_new(&loaded.application);
+        }
         let clients = load(&mut loaded)?;
         let mut state = self.state.write();
         let replaced = std::mem::replace(&mut *state, loaded);
@@ -148,7 +152,8 @@ impl<A: Application> Core<A> {
     where
         A: 'static,
     {
-        let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
+        let create = Arc::clone(self.create.as_ref()?);
+        let state = self.state.read();
         let sharing = self.canary.lock().as_ref()?.sharing(&state.application, &*create);
         match sharing {
             Sharing::Unseen => {

@@ -36,7 +36,8 @@ pub(crate) fn proof<A: Application + 'static>(
     let run = move |from: &mut dyn Read| {
         let expected = expected.map_err(|error| format!("the digest of the state fails: {error}"))?;
         let load = || {
-            let (version, mut fresh) = (load_head(from)?.0.version, create());
+            let version = load_head(from)?.0.version;
+            let mut fresh = create();
             fresh.load(from)?;
             fresh.loaded(version);
             let found = expected.map(|_| fresh.digest()).transpose();

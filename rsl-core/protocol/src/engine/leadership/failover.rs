@@ -58,10 +58,10 @@ impl Leadership {
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
         // A long message in transit also counts as contact with a primary. Until a new primary sends its first heartbeat, a long promise or
         // vote is the only sign that this primary exists.
-        let heard = heartbeat
-            .max(acceptor.received_at())
-            .max(Some(self.traffic.heard_at()).filter(|_| cx.settings.fast_failover || heartbeat.is_some()))
-            .filter(|_| heartbeat.is_none() || !subscription.is_closed());
+        let counts_traffic = cx.settings.fast_failover || heartbeat.is_some();
+        let traffic = counts_traffic.then_some(self.traffic.heard_at());
+        let is_closed = heartbeat.is_some() && subscription.is_closed();
+        let heard = if is_closed { None } else { heartbeat.max(acceptor.received_at()).max(traffic) };
         cx.now.since(heard.max(self.live_primary.map(|(_, due)| due)).unwrap_or_default())
     }
 

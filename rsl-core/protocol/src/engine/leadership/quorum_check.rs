@@ -103,7 +103,8 @@ impl Leadership {
         } else {
             check.majority_answered();
         }
-        let (unanswered, hanging) = (check.unanswered, check.hanging);
+        let unanswered = check.unanswered;
+        let hanging = check.hanging;
         let limit = cx.majority_timeout();
         if unanswered >= limit || hanging >= limit {
             out.report(if unanswered >= limit {

@@ -61,7 +61,8 @@ impl Leadership {
     /// Sets the election timer according to `reason`. No other code sets this timer.
     #[inline]
     pub(in crate::engine) fn set_timer(&mut self, cx: &Context, subscription: &Subscription, reason: Reason) {
-        let (current, now) = (self.timer.0, cx.now);
+        let current = self.timer.0;
+        let now = cx.now;
         let owns_ballot = || cx.promised.member == cx.settings.member;
         let postponed = |wait: Duration| current.map(|at| at.max(now + wait));
         self.timer.0 = match reason {

@@ -44,7 +44,9 @@ impl SilentSources {
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
         // Extend the time to `until` for all other members that are still avoided. Otherwise this replica would alternate between two
         // unresponsive members.
-        self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
+        for (_, known) in self.members.iter_mut().filter(|(_, known)| cx.now < *known) {
+            *known = until;
+        }
         self.members.push((member, until));
         self.added_at = Some(cx.now);
         // This replica may also fetch from a non-member that has invited it to join a configuration. Limit the number of entries for such

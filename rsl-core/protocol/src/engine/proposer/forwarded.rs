@@ -88,7 +88,8 @@ impl Proposer {
         batch: Forward,
     ) -> Option<Named> {
         let Forward { id, requests } = batch;
-        let (Taken(taken), key) = (&self.taken, (member, id.run));
+        let Taken(taken) = &self.taken;
+        let key = (member, id.run);
         let Run { last, refused } = taken.get(&key).copied().unwrap_or_default();
         if id.number <= last {
             if last - id.number < u64::BITS.into() && refused >> (last - id.number) & 1 == 1 {

@@ -207,7 +207,9 @@ impl Admission {
 
     /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries that this replica lacks.
     pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, ahead: Option<Newest>) {
-        if let Some(newest) = ahead.filter(|_| self.asks_non_voters(cx)) {
+        if let Some(newest) = ahead
+            && self.asks_non_voters(cx)
+        {
             self.ahead.insert(member, newest);
         } else {
             self.ahead.remove(&member);
@@ -268,7 +270,8 @@ impl Admission {
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
         // More data was lost than the local files showed, so it is no longer enough to catch up to the newest vote in those files. If the
         // replica was about to regain its right to vote, cancel that too.
-        (loss.proved.newest, loss.ends_at) = (None, None);
+        loss.proved.newest = None;
+        loss.ends_at = None;
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
     }
@@ -338,7 +341,8 @@ impl Admission {
         let InquiryResponse { number, status, doubt } = *response;
         let header = &status.header;
         let newest = cx.newest_in(header);
-        let (promised, version) = (status.max_ballot, header.version);
+        let promised = status.max_ballot;
+        let version = header.version;
         let first = cx.run;
         let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;
@@ -411,7 +415,9 @@ impl Admission {
     pub(in crate::engine) fn note_later_configuration(&mut self, cx: &Context, header: &Header) {
         let is_ahead =
             header.configuration > cx.configuration.number && header.decree >= cx.accepted.decree();
-        if let Some(loss) = self.loss.as_mut().filter(|_| is_ahead) {
+        if let Some(loss) = self.loss.as_mut()
+            && is_ahead
+        {
             loss.later_heard_at = Some(loss.waited);
         }
     }
@@ -422,8 +428,12 @@ impl Admission {
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
             loss.later_heard_at = None;
-            loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
-            (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
+            if let Some(vouched) = &mut loss.vouched {
+                vouched.waited = Duration::ZERO;
+            }
+            loss.prepare = None;
+            loss.primary = None;
+            loss.waited = Duration::ZERO;
             loss.configuration = number;
             // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated time, because it has been
             // listening since it started.
@@ -448,7 +458,9 @@ impl Admission {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Option<RareBranch> {
-        self.loss.iter_mut().for_each(|loss| loss.listen(cx, circumstances.is_learning));
+        if let Some(loss) = &mut self.loss {
+            loss.listen(cx, circumstances.is_learning);
+        }
         let durable = cx.durable_acceptor_state().newest;
         self.relearn.take_if(|missing| durable.covers(*missing));
         if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
@@ -456,10 +468,11 @@ impl Admission {
                 Ok(reason) => {
                     self.has_founded =
                         matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
-                    self.loss
-                        .iter()
-                        .filter(|_| reason == RareBranch::Vouched)
-                        .for_each(|loss| loss.report_given_up(cx, window));
+                    if reason == RareBranch::Vouched
+                        && let Some(loss) = &self.loss
+                    {
+                        loss.report_given_up(cx, window);
+                    }
                     return Some(reason);
                 }
                 Err(wait) => self.report_wait(cx, wait),
@@ -533,7 +546,8 @@ impl Admission {
             Wait::Change => RareBranch::AwaitedChange.reached(),
             _ => {}
         }
-        (loss.report_at, loss.reported) = (cx.now + REPORT_INTERVAL, Some(wait));
+        loss.report_at = cx.now + REPORT_INTERVAL;
+        loss.reported = Some(wait);
     }
 
     pub(in crate::engine) fn check_invariants(&self, cx: &Context) {

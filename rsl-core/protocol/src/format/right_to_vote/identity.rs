@@ -263,9 +263,9 @@ impl DirectoryRecord {
         }
         for known in members {
             put_member(known.member, &mut out);
-            [known.generation, known.held.0, known.incarnation]
-                .iter()
-                .for_each(|number| out.put_u64_le(*number));
+            for number in [known.generation, known.held.0, known.incarnation] {
+                out.put_u64_le(number);
+            }
         }
         let flags = u8::from(self.has_non_voting) | (self.differs_in as u8) << 1;
         if flags != 0 || has_past {
@@ -305,9 +305,11 @@ impl DirectoryRecord {
         record.generation = reader.u64("generation")?;
         let differs = (Decree(reader.u64("decree")?), Decree(reader.u64("decree")?));
         record.differs = Some(differs).filter(|(_, last)| *last > Decree::ZERO);
-        let (forks, members) = (reader.u64("number of forks")?, reader.u64("number of members")?);
+        let forks = reader.u64("number of forks")?;
+        let members = reader.u64("number of members")?;
         for _ in 0..forks {
-            let (parent, decree) = (SetId::from_bytes(reader.array("parent")?), Decree(reader.u64("fork")?));
+            let parent = SetId::from_bytes(reader.array("parent")?);
+            let decree = Decree(reader.u64("fork")?);
             record.forks.extend(parent.map(|parent| Fork { parent, decree }));
         }
         for _ in 0..members {
@@ -361,7 +363,9 @@ impl Lineage {
     pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
         self.forks.push(Fork { parent: self.set, decree });
         // If the end of the log was lost, previously recorded fork points may be higher than `decree`. Lower them to `decree`.
-        self.forks.iter_mut().for_each(|fork| fork.decree = fork.decree.min(decree));
+        for fork in &mut self.forks {
+            fork.decree = fork.decree.min(decree);
+        }
         Lineage { set, ..self }
     }
 

@@ -131,7 +131,9 @@ impl Past {
         out.put_u64_le(decree.0);
         out.put_u32_le(ballot);
         out.put_u64_le(list.len() as u64);
-        list.iter().for_each(|entry| out.put_u64_le(*entry));
+        for entry in list.iter() {
+            out.put_u64_le(*entry);
+        }
         // A long member list leaves too little room for all history hashes. In that case, keep the first hash and the newest ones.
         let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
@@ -140,15 +142,20 @@ impl Past {
             out.put_u64_le(decree.0);
             out.put_u64_le(*hash);
         }
-        self.highest_ballot.into_iter().for_each(|ballot| out.put_u32_le(ballot));
+        if let Some(ballot) = self.highest_ballot {
+            out.put_u32_le(ballot);
+        }
         if let Ok(count @ 1..) = u8::try_from(releases.len()) {
             out.put_u8(count);
-            releases.iter().for_each(|entry| out.put_u32_le(*entry));
+            for entry in releases.iter() {
+                out.put_u32_le(*entry);
+            }
         }
     }
 
     pub(super) fn read(from: &mut Reader<'_>) -> Result<Past, DecodeError> {
-        let (flags, voted_in) = (from.u8("flags")?, from.u32("configuration")?);
+        let flags = from.u8("flags")?;
+        let voted_in = from.u32("configuration")?;
         let founded_at = (Decree(from.u64("decree")?), from.u32("ballot")?);
         let list =
             (0..from.u64("length of the list")?).map(|_| from.u64("member")).collect::<Result<_, _>>()?;
@@ -183,7 +190,8 @@ impl DirectoryRecord {
         checkpoint: Option<Decree>,
     ) -> bool {
         let Some(checkpoint) = checkpoint.filter(|decree| *decree > Decree::ZERO) else { return false };
-        let (past, members) = (&mut self.past, &configuration.members);
+        let past = &mut self.past;
+        let members = &configuration.members;
         let kept = Past {
             resumes_pipelining: past.resumes_pipelining,
             highest_ballot: past.highest_ballot,

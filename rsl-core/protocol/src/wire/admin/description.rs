@@ -38,7 +38,9 @@ impl Description {
         out.put_u32_le(self.configuration);
         encode_member_set(&self.members, LAYOUT, CookieLimit::OwnLog, out)?;
         put_member_id(self.primary, LAYOUT, out)?;
-        [self.accepted, self.passed, self.checkpoint].iter().for_each(|decree| out.put_u64_le(decree.0));
+        for decree in [self.accepted, self.passed, self.checkpoint] {
+            out.put_u64_le(decree.0);
+        }
         put_text(&self.unready, out);
         put_text(&self.admin, out);
         out.put_u64_le(self.followers.len() as u64);

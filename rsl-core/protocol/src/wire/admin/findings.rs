@@ -39,10 +39,16 @@ impl Findings {
     pub(super) fn put(&self, out: &mut BytesMut) {
         self.requests.put(out);
         put_text(&self.differences, out);
-        [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
+        for flag in [self.has_digest, self.has_stopped, self.is_under_repair] {
+            flag.put(out);
+        }
         out.put_u8(self.service.is_some().into());
-        self.service.iter().for_each(|report| report.put_without(LATER_FIELDS, out));
-        [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
+        if let Some(report) = &self.service {
+            report.put_without(LATER_FIELDS, out);
+        }
+        for flag in [self.knows_position, self.is_time_ahead] {
+            flag.put(out);
+        }
         put_text(&self.release, out);
         if let Some(report) = self.service.as_ref().filter(|report| report.state.is_some()) {
             report.state.put(out);

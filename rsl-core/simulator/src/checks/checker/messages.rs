@@ -148,7 +148,8 @@ impl Checker {
         let is_linked = promise.vote.is_linked();
         let are_linked = is_linked && facts.acked_linked;
         let order = |position: Position| {
-            let (decree, ballot) = (position.decree, position.ballot);
+            let decree = position.decree;
+            let ballot = position.ballot;
             if are_linked { (ballot, decree) } else { (Ballot::EMPTY, decree) }
         };
         if reported.decree > asked.decree && !is_linked {

@@ -46,7 +46,8 @@ impl Checker {
         facts.entered = None;
         facts.has_voted = false;
         facts.tokens.clear();
-        let (position, configuration) = (accepted.position(), accepted.header().configuration);
+        let position = accepted.position();
+        let configuration = accepted.header().configuration;
         if promised < facts.promised {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));

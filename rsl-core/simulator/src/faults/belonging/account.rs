@@ -209,14 +209,17 @@ impl World<'_> {
         let Node { process: Some(process), seen, .. } = &mut self.nodes[host] else { return };
         if self.plan.slips.is_some() {
             seen.state = self.checker.histories.state_of(host);
-            (seen.executed, seen.accepted) = (process.state.progress.executed(), process.node.accepted());
+            seen.executed = process.state.progress.executed();
+            seen.accepted = process.node.accepted();
             seen.configuration = Some(process.state.configuration.lock().clone());
         }
     }
 
     /// Records a vote that a member has appended, if it changes the members of the first set.
     pub(crate) fn account_for_vote(&mut self, host: usize, vote: &Vote) {
-        if let Some(members) = vote.reconfiguration().filter(|_| self.network.addresses.set_of(host) == 0) {
+        if let Some(members) = vote.reconfiguration()
+            && self.network.addresses.set_of(host) == 0
+        {
             let proposal = (vote.header().configuration + 1, Arc::clone(members));
             if !self.account.proposed.contains(&proposal) {
                 self.account.proposed.push(proposal);
@@ -278,14 +281,15 @@ impl World<'_> {
 
     /// Records a loss of files that the rest of the directory shows.
     pub(crate) fn account_for_damage(&mut self, host: usize) {
-        (self.nodes[host].seen.is_damaged, self.account.has_loss) = (true, true);
+        self.nodes[host].seen.is_damaged = true;
+        self.account.has_loss = true;
     }
 
     /// Records a loss that the directory does not show, and of which no other member is sure to know.
     pub(crate) fn account_for_hidden_loss(&mut self, host: usize) {
         let seen = &self.nodes[host].seen;
-        if let Some(own) =
-            seen.configuration.as_ref().filter(|_| !matches!(seen.loss, Some((Loss::Empty { .. }, _))))
+        if let Some(own) = seen.configuration.as_ref()
+            && !matches!(seen.loss, Some((Loss::Empty { .. }, _)))
         {
             let members = Arc::clone(&own.members);
             self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
@@ -302,7 +306,9 @@ impl World<'_> {
     pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
         self.account.has_loss = true;
         let id = self.id_of(host);
-        self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
+        for witnesses in self.all_witnesses() {
+            witnesses.known.retain(|witness, _| *witness != host);
+        }
         let known = &mut self.nodes[host];
         // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its directory are then another set.
         let is_alone = known
@@ -311,12 +317,15 @@ impl World<'_> {
             .as_ref()
             .is_some_and(|own| own.members.has_majority(|voter| voter == id));
         self.account.is_refounded |= is_alone && matches!(loss, Loss::Identity);
-        (known.seen.awaits, known.seen.worked_at) = (None, None);
+        known.seen.awaits = None;
+        known.seen.worked_at = None;
         known.seen.met.clear();
         if !matches!(loss, Loss::Identity) {
-            (known.seen.state, known.seen.executed, known.seen.accepted) =
-                (State::default(), Decree::ZERO, Decree::ZERO);
-            (known.seen.configuration, known.seen.loss) = (None, Some((loss, self.now)));
+            known.seen.state = State::default();
+            known.seen.executed = Decree::ZERO;
+            known.seen.accepted = Decree::ZERO;
+            known.seen.configuration = None;
+            known.seen.loss = Some((loss, self.now));
         } else if let Some((Loss::Empty { has_met_history }, _)) = &mut known.seen.loss {
             *has_met_history = false;
         } else if let Some((Loss::Old { witnesses, .. }, _)) = &mut known.seen.loss {
@@ -347,19 +356,26 @@ impl World<'_> {
     /// Records a restore of all machines. Requests after the snapshots may be lost, so the first history to acknowledge one is the set's.
     pub(super) fn account_for_restore(&mut self) {
         let account = &mut self.account;
-        (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
+        account.is_restored = true;
+        account.number = 0;
+        account.begins = Decree::ZERO;
         account.branches.clear();
         account.restored_at = self.now;
         self.operators.note_restore();
-        self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
+        for witnesses in self.all_witnesses() {
+            witnesses.known.clear();
+        }
     }
 
     /// Records what the members have learned from their contacts since the last call.
     pub(super) fn keep_account(&mut self) {
-        let (now, mut snapshots) = (self.now, std::mem::take(&mut self.account.snapshots));
+        let now = self.now;
+        let mut snapshots = std::mem::take(&mut self.account.snapshots);
         for snapshot in snapshots.values_mut() {
-            let (host, witnesses) = (snapshot.host, &mut snapshot.witnesses);
-            let (known, executed) = (&self.nodes[host], self.nodes[host].seen.executed);
+            let host = snapshot.host;
+            let witnesses = &mut snapshot.witnesses;
+            let known = &self.nodes[host];
+            let executed = self.nodes[host].seen.executed;
             // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that is.
             let has_replaced_tail = snapshot
                 .tail
@@ -380,11 +396,9 @@ impl World<'_> {
         self.account.snapshots = snapshots;
         let running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
         for witnesses in self.all_witnesses() {
-            witnesses
-                .known
-                .iter_mut()
-                .filter(|(witness, _)| running[**witness])
-                .for_each(|(_, (_, until))| *until = now);
+            for (_, (_, until)) in witnesses.known.iter_mut().filter(|(witness, _)| running[**witness]) {
+                *until = now;
+            }
         }
         for host in self.first_set().filter(|host| running[*host]) {
             self.account.was_blind |= self.could_go_unnoticed(host);
@@ -453,7 +467,8 @@ impl World<'_> {
     /// decrees. It is sure to notice a fork only if the other's branch is longer than a quarter of its own.
     fn note_short_forks(&mut self) {
         for &(from, to) in self.account.contacts.keys() {
-            let (one, other) = (&self.nodes[from], &self.nodes[to]);
+            let one = &self.nodes[from];
+            let other = &self.nodes[to];
             if !self.are_of_first_set(from, to) {
                 continue;
             }

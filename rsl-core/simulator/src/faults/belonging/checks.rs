@@ -37,7 +37,9 @@ impl World<'_> {
 
     /// Checks and records that a host has answered requests of its clients in its present state.
     fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
-        let (set, state, now) = (self.network.addresses.set_of(host), self.nodes[host].seen.state, self.now);
+        let set = self.network.addresses.set_of(host);
+        let state = self.nodes[host].seen.state;
+        let now = self.now;
         self.trace
             .note(now, &[51, host as u64], || format!("node {host} acknowledges {state:?} at {decree}"));
         let identity = self.nodes[host].set_identity();
@@ -46,9 +48,12 @@ impl World<'_> {
         {
             self.account.identities[set].push(identity);
         }
-        let Some(own) = self.nodes[host].seen.configuration.clone().filter(|_| set == 0) else {
+        let Some(own) = self.nodes[host].seen.configuration.clone() else {
             return Ok(());
         };
+        if set != 0 {
+            return Ok(());
+        }
         let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
         let index = match self.account.branches.iter().position(fits) {
             Some(index) => index,
@@ -81,7 +86,8 @@ impl World<'_> {
     /// Records that the set serves with a new configuration. The operator stops most of the removed members.
     fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
         let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
-        (self.account.number, self.account.begins) = (number, begins);
+        self.account.number = number;
+        self.account.begins = begins;
         for host in 0..self.plan.size() {
             let id = self.id_of(host);
             if earlier.contains(id)

@@ -116,7 +116,8 @@ impl Histories {
     /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had requests in the decree.
     fn after(&mut self, before: State, decree: Decree, digest: [u64; 4], sets: [bool; 2]) -> State {
         self.find(digest).unwrap_or_else(|| {
-            let (earlier, state) = (&self.entries[before.0], State(self.entries.len()));
+            let earlier = &self.entries[before.0];
+            let state = State(self.entries.len());
             let sets = [0, 1].map(|set| sets[set] || earlier.sets[set]);
             self.entries.push(Entry { before, depth: earlier.depth + 1, decree, sets });
             self.by_digest.insert([digest[0], digest[1]], state);

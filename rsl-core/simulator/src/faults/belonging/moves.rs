@@ -33,8 +33,8 @@ impl World<'_> {
     /// Tells the set the address of a machine, or of the twin that has its id.
     pub(super) fn state_address(&mut self, host: usize, is_of_twin: bool) -> bool {
         let Some(machine) = (if is_of_twin { self.account.twin } else { Some(host) }) else { return false };
-        let (moved, mut nodes) =
-            (self.network.addresses.of(machine).clone(), self.account.members.nodes.clone());
+        let moved = self.network.addresses.of(machine).clone();
+        let mut nodes = self.account.members.nodes.clone();
         let known = nodes.iter_mut().find(|known| known.id == moved.id).filter(|_| self.rng.chance(400));
         let edit = match known {
             Some(known) => {

@@ -64,7 +64,9 @@ impl World<'_> {
             return false;
         };
         self.wake_soon(end);
-        self.account.second_set.iter_mut().for_each(|second| second.invites = true);
+        if let Some(second) = &mut self.account.second_set {
+            second.invites = true;
+        }
         let Some(Process { node, state, last_change, .. }) = self.process(end) else { return false };
         let present = state.configuration.lock().clone();
         let members = MemberSet::clone(&present.members);
@@ -78,18 +80,25 @@ impl World<'_> {
         // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
         let have_served = self.account.identities.iter().all(|known| !known.is_empty());
         let can_happen = have_served && !self.network.addresses.is_joined;
-        let Some(second) = self.account.second_set.clone().filter(|_| can_happen) else { return false };
+        let Some(second) = self.account.second_set.clone() else { return false };
+        if !can_happen {
+            return false;
+        }
         second.victims.iter().for_each(|victim| _ = self.stop_machine(*victim));
         self.network.addresses.is_joined = true;
-        (second.first..).take(second.victims.len()).for_each(|host| self.announce_start(host));
+        for host in (second.first..).take(second.victims.len()) {
+            self.announce_start(host);
+        }
         true
     }
 
     pub(super) fn give_back(&mut self) -> Result<bool, Violation> {
-        let Some(second) = self.account.second_set.clone().filter(|_| self.network.addresses.is_joined)
-        else {
+        let Some(second) = self.account.second_set.clone() else {
             return Ok(false);
         };
+        if !self.network.addresses.is_joined {
+            return Ok(false);
+        }
         for (host, victim) in (second.first..).zip(second.victims) {
             self.retire(host);
             self.start_machine(victim)?;
@@ -146,7 +155,8 @@ impl World<'_> {
 
     /// Checks that a member has neither requests nor the identity of the other set.
     pub(crate) fn check_set(&mut self, host: usize) -> Check {
-        let (known, other) = (&self.nodes[host], 1 - self.network.addresses.set_of(host));
+        let known = &self.nodes[host];
+        let other = 1 - self.network.addresses.set_of(host);
         let has_identity =
             known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
         if has_identity && self.may_be_misled(host) {

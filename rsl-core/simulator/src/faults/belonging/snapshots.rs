@@ -37,7 +37,7 @@ impl World<'_> {
     pub(super) fn take_snapshot(&mut self, host: usize, number: usize, pause: Option<Duration>) {
         let known = &self.nodes[host];
         // Only a copy of the whole disk keeps the record of its damage.
-        let pause = pause.filter(|_| !known.disk.has_been_harmed());
+        let pause = if known.disk.has_been_harmed() { None } else { pause };
         let (disk, mut pending) = if pause.is_some() {
             (SimDisk::with_directory(Path::new(DIRECTORY)), known.disk.paths())
         } else {
@@ -47,7 +47,7 @@ impl World<'_> {
         // A tool copies in the order of the directory, which may be any.
         pending.sort_by_cached_key(|_| self.rng.bits());
         let is_empty = matches!(known.seen.loss, Some((Loss::Empty { .. }, _)));
-        let configuration = known.seen.configuration.as_ref().filter(|_| !is_empty);
+        let configuration = if is_empty { None } else { known.seen.configuration.as_ref() };
         let snapshot = Snapshot {
             host,
             disk,
@@ -95,8 +95,10 @@ impl World<'_> {
         let Snapshot { host, members, witnesses, .. } = snapshot;
         self.stop_machine(host);
         let known = &mut self.nodes[host];
-        (known.disk, known.list) = (snapshot.disk, snapshot.list);
-        (known.store, known.has_lost_store) = (snapshot.store, snapshot.has_lost_store);
+        known.disk = snapshot.disk;
+        known.list = snapshot.list;
+        known.store = snapshot.store;
+        known.has_lost_store = snapshot.has_lost_store;
         known.slips.forget_directory();
         self.note_loss(host, crate::world::disk::Loss::Disk);
         self.nodes[host].seen.is_damaged = snapshot.is_damaged;

@@ -67,8 +67,8 @@ impl World<'_> {
             Step::StateAddress { host, is_of_twin } => return Ok(self.state_address(host, is_of_twin)),
             Step::ReplaceAll(ref hosts) => {
                 self.put_to_use(hosts);
-                let (pause, nodes) =
-                    (self.rng.millis(0, 1_000), member_set(hosts.iter().copied()).nodes.clone());
+                let pause = self.rng.millis(0, 1_000);
+                let nodes = member_set(hosts.iter().copied()).nodes.clone();
                 self.after(pause, Event::Wish(Edit::Set(nodes), None));
             }
             Step::EndTwin => return Ok(self.retire_twin()),
@@ -117,7 +117,8 @@ impl World<'_> {
 
     /// Stops a machine until the operator starts it. Returns whether it had a process.
     pub(super) fn stop_machine(&mut self, host: usize) -> bool {
-        let (was_running, is_unplugged) = (self.end(host).is_some(), self.rng.chance(300));
+        let was_running = self.end(host).is_some();
+        let is_unplugged = self.rng.chance(300);
         self.nodes[host].is_stopped = true;
         self.crash(host, if is_unplugged { Crash::Power } else { Crash::Kill }, Duration::ZERO);
         was_running
@@ -158,7 +159,8 @@ impl World<'_> {
     pub(crate) fn put_to_use(&mut self, hosts: &[usize]) {
         for &host in hosts {
             if !self.nodes[host].is_used {
-                (self.nodes[host].is_used, self.nodes[host].is_stopped) = (true, false);
+                self.nodes[host].is_used = true;
+                self.nodes[host].is_stopped = false;
                 self.after(Duration::ZERO, Event::Start(host));
             }
         }
@@ -175,16 +177,20 @@ impl World<'_> {
         } else {
             Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..node(of) }
         };
-        (own.ip, own.rsl_port) = (place.ip, place.rsl_port);
+        own.ip = place.ip;
+        own.rsl_port = place.rsl_port;
         let twin = self.add_machine(place, 0, Some(Arc::new(list)));
         self.account.twin = Some(twin);
         self.nodes[twin].build = self.nodes[of].build.clone();
         self.nodes[twin].seen.loss = Some((if has_copy { Loss::Copy } else { Loss::EMPTY }, self.now));
         if has_copy {
             let [real, copy] = self.nodes.get_disjoint_mut([of, twin]).expect("the twin is a new machine");
-            (copy.disk, copy.store) = (real.disk.image(), real.store.duplicate());
-            (copy.soundness, copy.has_lost_store) = (real.soundness, real.has_lost_store);
-            (copy.has_suffered, copy.slips) = (real.has_suffered, real.slips.of_copy());
+            copy.disk = real.disk.image();
+            copy.store = real.store.duplicate();
+            copy.soundness = real.soundness;
+            copy.has_lost_store = real.has_lost_store;
+            copy.has_suffered = real.has_suffered;
+            copy.slips = real.slips.of_copy();
         }
         self.start(twin).map(|()| true)
     }
@@ -267,35 +273,45 @@ impl World<'_> {
         if host == of || source.seen.loss.is_some() || source.has_damaged_directory() {
             return false;
         }
-        let (disk, store, has_lost_store) =
-            (source.disk.image(), source.store.duplicate(), source.has_lost_store);
+        let disk = source.disk.image();
+        let store = source.store.duplicate();
+        let has_lost_store = source.has_lost_store;
         self.wipe_machine(host, !names_its_members(&disk));
         let known = &mut self.nodes[host];
-        (known.disk, known.store, known.has_lost_store) = (disk, store, has_lost_store);
+        known.disk = disk;
+        known.store = store;
+        known.has_lost_store = has_lost_store;
         known.seen.loss = Some((Loss::Identity, self.now));
         true
     }
 
     fn clean_directory(&mut self, host: usize) {
         self.stop_machine(host);
-        let (disk, was_damaged) = (self.nodes[host].disk.clone(), self.nodes[host].has_damaged_directory());
+        let disk = self.nodes[host].disk.clone();
+        let was_damaged = self.nodes[host].has_damaged_directory();
         disk.delete_history();
         self.wipe_machine(host, true);
-        (self.nodes[host].disk, self.nodes[host].seen.is_damaged) = (disk, was_damaged);
+        self.nodes[host].disk = disk;
+        self.nodes[host].seen.is_damaged = was_damaged;
     }
 
     fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
         self.stop_machine(host);
-        let (is_contested, known) = (self.is_contested(host), &mut self.nodes[host]);
+        let is_contested = self.is_contested(host);
+        let known = &mut self.nodes[host];
         let Some(path) = known.disk.paths().into_iter().find(|path| path.ends_with(IDENTITY_FILE)) else {
             return false;
         };
         let Some(mut bytes) = known.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
-        bytes.iter_mut().for_each(|byte| *byte ^= 0x55);
+        for byte in bytes.iter_mut() {
+            *byte ^= 0x55;
+        }
         known.disk.put(&path, &bytes);
         let needs_list = !names_its_members(&known.disk);
         known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
-        (known.soundness, known.has_suffered, known.written) = (Soundness::Lost, true, Written::default());
+        known.soundness = Soundness::Lost;
+        known.has_suffered = true;
+        known.written = Written::default();
         self.counts.harmed += 1;
         self.account_for_loss(host, Loss::Identity);
         true

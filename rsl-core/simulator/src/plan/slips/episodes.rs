@@ -36,7 +36,8 @@ impl Author {
     }
 
     fn kill_primary(&mut self, least: u32, most: u32, down: Duration) {
-        let (node, crash) = (self.founder(), self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]));
+        let node = self.founder();
+        let crash = self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]);
         self.then_fault(
             least,
             most,
@@ -71,8 +72,9 @@ impl Author {
         match kind {
             Kind::Ordinary => self.ordinary(),
             Kind::Twin => {
-                let (of, has_same_ip, has_copy) =
-                    (self.founder(), self.rng.chance(600), self.rng.chance(400));
+                let of = self.founder();
+                let has_same_ip = self.rng.chance(600);
+                let has_copy = self.rng.chance(400);
                 self.then(0, 0, Step::Twin { of, has_same_ip, has_copy });
                 if !has_copy && self.rng.chance(500) {
                     // The twin is a new machine that is to take the place of the member.
@@ -85,7 +87,8 @@ impl Author {
             }
             Kind::Newcomers => self.newcomers(),
             Kind::OtherList => {
-                let (host, share) = (self.founder(), self.rng.pick(&[0, 300, 700]));
+                let host = self.founder();
+                let share = self.rng.pick(&[0, 300, 700]);
                 let list =
                     (0..self.first_spare + SPARES).filter(|other| *other == host || self.rng.chance(share));
                 let list = list.collect();
@@ -106,7 +109,8 @@ impl Author {
                 self.then(0, 3, Step::Start(host));
             }
             Kind::SecondSet => {
-                let (size, has_same_ids) = (1 + self.rng.index(3), self.rng.chance(600));
+                let size = 1 + self.rng.index(3);
+                let has_same_ids = self.rng.chance(600);
                 let begins = Step::SecondSet { size, has_same_ids, victims: vec![self.victim] };
                 self.faults.push((self.rng.any_scale(self.at / 2), Fault::Step(begins)));
                 if self.rng.chance(500) {
@@ -125,8 +129,9 @@ impl Author {
     }
 
     fn ordinary(&mut self) {
-        let (host, spare, lasts) =
-            (self.founder(), self.first_spare + self.rng.index(SPARES), self.units(0, 5));
+        let host = self.founder();
+        let spare = self.first_spare + self.rng.index(SPARES);
+        let lasts = self.units(0, 5);
         match self.rng.below(7) {
             0 | 1 => {
                 self.then(0, 10, Step::Stop(host));
@@ -136,8 +141,8 @@ impl Author {
             3 => self.isolate(10, host, lasts),
             4 => self.then_fault(0, 10, Fault::SaveState),
             _ => {
-                let (add, remove) =
-                    (self.rng.chance(600).then_some(spare), self.rng.chance(400).then_some(host));
+                let add = self.rng.chance(600).then_some(spare);
+                let remove = self.rng.chance(400).then_some(host);
                 self.change(add, remove);
             }
         }
@@ -153,15 +158,21 @@ impl Author {
             self.then(0, 1, Step::Newcomer { host, list: [&old[..], &new].concat() });
         }
         if self.rng.chance(500) {
-            old.iter().for_each(|host| self.then(0, 5, Step::Stop(*host)));
+            for host in &old {
+                self.then(0, 5, Step::Stop(*host));
+            }
             for &host in if self.rng.chance(500) { &new[..] } else { &[] } {
                 self.then(0, 1, Step::Stop(host));
                 self.then(0, 1, Step::Start(host));
             }
-            old.iter().for_each(|host| self.then(1, 8, Step::Start(*host)));
+            for host in &old {
+                self.then(1, 8, Step::Start(*host));
+            }
         }
         if self.rng.chance(400) {
-            new.iter().for_each(|host| self.change(Some(*host), None));
+            for host in &new {
+                self.change(Some(*host), None);
+            }
         }
     }
 
@@ -178,7 +189,8 @@ impl Author {
     }
 
     fn old_directory(&mut self) {
-        let (host, number) = (self.founder(), self.snapshots);
+        let host = self.founder();
+        let number = self.snapshots;
         self.snapshots += 1;
         if self.rng.chance(200) {
             self.checkpoint_at_rest();
@@ -204,7 +216,8 @@ impl Author {
     fn return_on(&mut self, host: usize, number: usize, risk: u64) {
         if self.rng.chance(risk) {
             // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
-            let (host, lasts) = (self.founder(), self.units(1, 4));
+            let host = self.founder();
+            let lasts = self.units(1, 4);
             self.isolate(0, host, lasts);
             self.at += lasts;
             let down = self.units(2, 10);
@@ -215,11 +228,13 @@ impl Author {
     }
 
     fn long_tail(&mut self) {
-        let (host, number) = (self.founder(), self.snapshots);
+        let host = self.founder();
+        let number = self.snapshots;
         self.snapshots += 1;
         self.then_fault(0, 0, Fault::HandOver { node: host, at_primary: true });
         self.at += self.unit * 3;
-        let (lasts, count) = (self.units(3, 6), self.rng.pick(&[10, 100, 300]));
+        let lasts = self.units(3, 6);
+        let count = self.rng.pick(&[10, 100, 300]);
         self.isolate(0, host, lasts);
         self.then(0, 0, Step::Burst { host, count });
         self.then(1, 2, Step::Snapshot { host, number, pause: None });
@@ -241,10 +256,16 @@ impl Author {
         self.at += lasts;
         let away: Vec<usize> =
             (0..self.founders).filter(|host| ![late, wiped].contains(host) && self.rng.chance(900)).collect();
-        away.iter().for_each(|host| self.then(0, 0, Step::Stop(*host)));
+        for host in &away {
+            self.then(0, 0, Step::Stop(*host));
+        }
         self.then(0, 0, Step::Wipe { host: wiped, is_listed: true });
-        [late, wiped].into_iter().for_each(|host| self.then(0, 1, Step::Start(host)));
-        away.iter().for_each(|host| self.then(2, 10, Step::Start(*host)));
+        for host in [late, wiped] {
+            self.then(0, 1, Step::Start(host));
+        }
+        for host in &away {
+            self.then(2, 10, Step::Start(*host));
+        }
     }
 
     fn change_address(&mut self) {
@@ -259,13 +280,14 @@ impl Author {
         if self.rng.chance(400) {
             self.change(Some(self.first_spare + 1), None);
         }
-        (0..self.rng.pick(&[1, 2]))
-            .for_each(|_| self.then(0, 3, Step::StateAddress { host, is_of_twin: false }));
+        for _ in 0..self.rng.pick(&[1, 2]) {
+            self.then(0, 3, Step::StateAddress { host, is_of_twin: false });
+        }
     }
 
     fn replacement(&mut self) {
-        let (hosts, lasts) =
-            ((self.first_spare..self.first_spare + SPARES).collect::<Vec<_>>(), self.units(8, 25));
+        let hosts = (self.first_spare..self.first_spare + SPARES).collect::<Vec<_>>();
+        let lasts = self.units(8, 25);
         let share = self.rng.pick(&[0, 500, 1000]);
         for (from, to) in hosts.iter().flat_map(|from| hosts.iter().map(move |to| (*from, *to))) {
             if from != to && self.rng.chance(share) {
@@ -279,7 +301,8 @@ impl Author {
     fn drill(&mut self) {
         let victims: Vec<usize> =
             (self.first_spare..self.first_spare + self.rng.pick(&[1, 2, 2, 3])).collect();
-        let (size, has_same_ids) = (victims.len(), self.rng.chance(700));
+        let size = victims.len();
+        let has_same_ids = self.rng.chance(700);
         self.then(0, 0, Step::SecondSet { size, has_same_ids, victims: victims.clone() });
         for &host in &victims {
             self.change(Some(host), None);
@@ -292,7 +315,9 @@ impl Author {
     }
 
     fn restore(&mut self) {
-        let (first, hosts, apart) = (self.snapshots, self.first_spare + SPARES, self.rng.pick(&[0, 2, 6, 6]));
+        let first = self.snapshots;
+        let hosts = self.first_spare + SPARES;
+        let apart = self.rng.pick(&[0, 2, 6, 6]);
         self.snapshots += hosts;
         for host in 0..hosts {
             if host < self.founders {
@@ -332,7 +357,8 @@ impl Author {
 
     /// One member is stopped for maintenance, and most of the others lose their directories meanwhile.
     fn wipe_many(&mut self) {
-        let (stale, is_listed) = (self.founder(), self.rng.chance(400));
+        let stale = self.founder();
+        let is_listed = self.rng.chance(400);
         if self.rng.chance(600) {
             self.change(None, None);
             self.at += self.unit * 3;
@@ -348,6 +374,8 @@ impl Author {
                 self.then(0, 0, Step::Wipe { host, is_listed });
             }
         }
-        (0..self.founders).for_each(|host| self.then(0, 2, Step::Start(host)));
+        for host in 0..self.founders {
+            self.then(0, 2, Step::Start(host));
+        }
     }
 }

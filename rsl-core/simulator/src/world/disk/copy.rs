@@ -24,6 +24,8 @@ impl SimDisk {
         let files: Vec<_> = files.collect();
         drop(source);
         self.state().directories.extend(directories);
-        files.iter().for_each(|(path, bytes)| self.put(path, bytes));
+        for (path, bytes) in files.iter() {
+            self.put(path, bytes);
+        }
     }
 }

@@ -73,7 +73,8 @@ fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
 
 /// Every record but the last. A misdirected write is detectable only in a vote that another vote follows.
 fn records(content: &Content, file: usize) -> Vec<Target> {
-    let (mut targets, mut last_vote) = (Vec::new(), None);
+    let mut targets = Vec::new();
+    let mut last_vote = None;
     let Ok(mut scanner) = LogScanner::new(&content.durable[..]) else { return targets };
     while let Ok(Step::Record { offset, record }) = scanner.step() {
         let vote = match &record {

@@ -8,8 +8,8 @@ impl SimDisk {
     pub(crate) fn describe(&self) -> Vec<String> {
         let state = self.state();
         let describe = |(path, &file): (&std::path::PathBuf, &usize)| {
-            let (name, bytes) =
-                (path.file_name().unwrap_or_default().to_string_lossy(), &state.files[file].live[..]);
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let bytes = &state.files[file].live[..];
             let mut words = vec![format!("{name} (file {file}, {} bytes)", bytes.len())];
             if let Some(FileName::Log(_)) = FileName::parse(&name) {
                 let each = |at, record: &Record| {

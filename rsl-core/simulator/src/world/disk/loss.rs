@@ -87,7 +87,9 @@ impl SimDisk {
     /// Deletes the files in `Temp`, as a clean-up job would, and resets the times of logs and checkpoints, as a plain copy would.
     pub(crate) fn clean(&self, now: Duration) {
         let history = self.paths().into_iter().filter(|path| file_name(path).is_some());
-        history.for_each(|path| self.set_modified(&path, now));
+        for path in history {
+            self.set_modified(&path, now);
+        }
         let state = &mut *self.state();
         let is_kept =
             |path: &PathBuf, _: &mut usize| !path.parent().is_some_and(|it| it.ends_with(TEMP_DIRECTORY));

@@ -65,9 +65,15 @@ impl World<'_> {
         if self.plan.service.stores_state || decrees.is_empty() {
             let (votes, _) = self.chosen_in(station, &dir, Decree::ZERO)?;
             let before = &votes[..station.rng.index(votes.len())];
-            let Some(next) = votes.get(before.len()).filter(|_| !before.is_empty()) else { return Ok(None) };
-            let (machine, mut state) = (self.reference(None)?, Vec::new());
-            before.iter().for_each(|vote| execute(&machine, vote));
+            let Some(next) = votes.get(before.len()) else { return Ok(None) };
+            if before.is_empty() {
+                return Ok(None);
+            }
+            let machine = self.reference(None)?;
+            let mut state = Vec::new();
+            for vote in before.iter() {
+                execute(&machine, vote);
+            }
             assert_eq!(machine.save(&mut state), SaveAnswer::Saved);
             let at = (next.decree().previous(), next.header().configuration, members.clone());
             return station.put_state(at, &state).map(Some);
@@ -124,7 +130,9 @@ impl World<'_> {
         if is_readable && station.rng.chance(150) {
             whole = votes.len();
         }
-        votes[..whole].iter().for_each(|vote| execute(&machine, vote));
+        for vote in &votes[..whole] {
+            execute(&machine, vote);
+        }
         let until = match (votes.get(whole), machine.service()) {
             (None, _) => Until::End,
             (Some(vote), None) => Until::Position(CommandPosition { decree: vote.decree(), index: 0 }),
@@ -147,7 +155,8 @@ impl World<'_> {
 
 /// Draws a cut before or inside a vote of a `Replicated`, and lets `machine` execute up to it. `before` is the set's time before the vote.
 fn cut_in(vote: &Vote, before: Time, machine: &Machine, station: &mut Workstation) -> Until {
-    let (time, count) = (before.after(vote), vote.request_count());
+    let time = before.after(vote);
+    let count = vote.request_count();
     if time > before && station.rng.chance(300) {
         return Until::Time(time.system() - Duration::from_micros(station.rng.below(time.0 - before.0)));
     }

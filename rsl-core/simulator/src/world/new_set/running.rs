@@ -111,7 +111,9 @@ impl<'a> World<'a> {
             let known = &mut world.nodes[node];
             known.disk = SimDisk::with_directory(Path::new(DIRECTORY));
             known.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
-            (known.store, known.build, known.soundness) = (store, Build::newest(&plan), Soundness::Sound);
+            known.store = store;
+            known.build = Build::newest(&plan);
+            known.soundness = Soundness::Sound;
             // Only then may the start refuse the store, which the operator then empties.
             known.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
             // The store of the source may be too old for its directory.
@@ -131,7 +133,8 @@ impl<'a> World<'a> {
     /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns false if the members would have to
     /// copy a state, because the store of their source is too old or was emptied.
     pub(super) fn run_until_it_serves(&mut self, source: &Source) -> Result<bool, Violation> {
-        let (until, proved) = (self.now + self.plan.patience(), source.proved);
+        let until = self.now + self.plan.patience();
+        let proved = source.proved;
         while self.now < until {
             self.step_of_new_set()?;
             let lacks_state = self.processes().any(|process| process.state.progress.lacks_state());
@@ -172,7 +175,8 @@ impl<'a> World<'a> {
             return Ok(());
         };
         let until = self.now + self.plan.patience();
-        let (mut forged, mut executed_at) = (None, None);
+        let mut forged = None;
+        let mut executed_at = None;
         while self.now < until {
             self.step_of_new_set()?;
             let is_candidate = |process: &Process| process.node.role() == Role::Preparing;

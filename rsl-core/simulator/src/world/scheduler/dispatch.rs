@@ -21,8 +21,8 @@ impl<'a> World<'a> {
             Event::Flushed(end) => self.flushed(end),
             Event::Deliver(delivery) => self.deliver(&delivery),
             Event::Traffic(end, node, delivery) => {
-                if let Some(peer) =
-                    self.peer_at(end, node).filter(|_| self.network.carries(&delivery, self.now))
+                if let Some(peer) = self.peer_at(end, node)
+                    && self.network.carries(&delivery, self.now)
                 {
                     self.arrive(end, NodeEvent::Engine(EngineEvent::Traffic(peer)));
                 }

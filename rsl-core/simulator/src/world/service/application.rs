@@ -210,7 +210,9 @@ impl Application for Model {
     }
 
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        self.store.iter().for_each(Store::begin_load);
+        if let Some(store) = &self.store {
+            store.begin_load();
+        }
         // Like a real store, this one destroys the old state before it knows that the new one is readable.
         self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
         let mut whole = Data::load(from, self.build.version)?;

@@ -79,7 +79,8 @@ impl Audit {
         }
         let (mut latest, mut version) =
             self.times.range(..decree).next_back().map(|(_, both)| *both).unwrap_or_default();
-        let (before, mut reset) = (version, None);
+        let before = version;
+        let mut reset = None;
         if *time < latest {
             self.resets.insert(decree, latest.0 - time.0);
         }
@@ -163,8 +164,8 @@ impl Audit {
         done: &Done<Vec<u8>>,
     ) -> Check {
         // Only the resets after the first use of any key count.
-        let (fingerprint, first) =
-            (fingerprint(request.command), self.keys.keys().map(|(_, at)| at.decree).min());
+        let fingerprint = fingerprint(request.command);
+        let first = self.keys.keys().map(|(_, at)| at.decree).min();
         let undone =
             self.resets.range(..=at.decree).filter(|(decree, _)| first.is_some_and(|first| first < **decree));
         let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();

@@ -180,7 +180,8 @@ impl Service {
 
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
         assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
-        let (mut executed, before) = (Executed::default(), self.core.state().application().data.app.count);
+        let mut executed = Executed::default();
+        let before = self.core.state().application().data.app.count;
         executed.from = self.state_id();
         let (due_digest, error) = match self.core.apply_decree(vote, &self.member(set, now), &mut executed) {
             Ok(due) => (due, None),

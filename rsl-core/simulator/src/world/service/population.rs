@@ -82,7 +82,10 @@ struct Forwarded {
 
 impl Forwarded {
     fn check(&self) -> Check {
-        let Some(at) = self.applied.filter(|_| self.is_denied) else { return Ok(()) };
+        let Some(at) = self.applied else { return Ok(()) };
+        if !self.is_denied {
+            return Ok(());
+        }
         Err(Violation::new(
             "not executed",
             format!("a write that failed as not executed is applied at {at:?}"),
@@ -207,9 +210,14 @@ impl Population {
 
     /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before and after it expires.
     fn choose_key(&mut self, at: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
-        let (node, local) = at.member.filter(|_| self.rng.chance(300))?;
-        let (core, shared) = (&at.service.core, &at.service.shared);
-        let (hash, short) = (self.rng.below(KEYS), self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]));
+        let (node, local) = at.member?;
+        if !self.rng.chance(300) {
+            return None;
+        }
+        let core = &at.service.core;
+        let shared = &at.service.shared;
+        let hash = self.rng.below(KEYS);
+        let short = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
         let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
         let plain = core.key([hash, 0], retention, memory);
@@ -240,7 +248,8 @@ impl Population {
     /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one takes its place.
     pub(crate) fn write(&mut self, at: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
-        let (core, numbered) = (&at.service.core, (id, fingerprint(at.payload)));
+        let core = &at.service.core;
+        let numbered = (id, fingerprint(at.payload));
         match core.submit_numbered((id, core.fingerprint(at.payload)), is_leader, || {
             Kind::Numbered(id).bare(at.time)
         }) {

@@ -79,7 +79,7 @@ impl Replica {
         let shared = self.shared();
         let configuration = shared.configuration.lock();
         let members = &configuration.members;
-        let plain = members.without_wish().filter(|_| shared.models_legacy.get().is_none());
+        let plain = if shared.models_legacy.get().is_none() { members.without_wish() } else { None };
         (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
     }
 

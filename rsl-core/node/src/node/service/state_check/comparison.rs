@@ -50,7 +50,7 @@ impl Comparison {
     ) {
         self.answers.forget_others(members);
         for member in members.nodes.iter().map(|node| node.id) {
-            let report = reports.get(&member).filter(|_| !applied.lacks_answers);
+            let report = if applied.lacks_answers { None } else { reports.get(&member) };
             let (incarnation, sample) =
                 report.map(|report| (report.incarnation, report.answers.clone())).unwrap_or_default();
             self.answers.hear(now, member, incarnation, sample);
@@ -66,7 +66,7 @@ impl Comparison {
             // Each of these spans contains a difference. Pick the span that ends first, to find the earliest difference.
             let span =
                 known.into_iter().flatten().min_by_key(|(from, to)| (*to, std::cmp::Reverse(*from)))?;
-            Some((key, span)).filter(|_| !report.answers.is_empty())
+            (!report.answers.is_empty()).then_some((key, span))
         };
         self.spans = reports.iter().filter_map(span).collect();
     }
@@ -91,7 +91,8 @@ impl Comparison {
         members: &MemberSet,
         reports: &Reports<'_>,
     ) -> Option<Difference> {
-        let (mut found, known) = (Vec::new(), std::mem::take(&mut self.states));
+        let mut found = Vec::new();
+        let known = std::mem::take(&mut self.states);
         for (&member, report) in reports {
             let common = digests
                 .iter()
@@ -128,10 +129,14 @@ impl Service {
     /// serious difference between their states.
     pub(crate) fn compare(&mut self, cx: &Context, now: Instant) -> Vec<Finding> {
         let shared = &cx.state.service;
-        let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
+        let Some(traits) = shared.traits.get() else {
             return Vec::new();
         };
-        let (own, members) = (cx.settings.engine.member, &cx.members);
+        if cx.state.progress.lacks_state() {
+            return Vec::new();
+        }
+        let own = cx.settings.engine.member;
+        let members = &cx.members;
         let reports = self.heard.iter().map(|(member, heard)| (*member, &heard.report));
         let mut reports: Reports<'_> =
             reports.filter(|(_, report)| report.version == traits.version).collect();

@@ -106,7 +106,8 @@ impl Service {
         let newest_own = applied.digests.back().map(|(decree, _)| *decree);
         self.delegation.ordered_after.take_if(|after| newest_own > Some(*after));
         let needs_own = self.needs_own_digest(cx, &applied);
-        let (delegates, unrecorded) = (self.delegates(cx), applied.unrecorded());
+        let delegates = self.delegates(cx);
+        let unrecorded = applied.unrecorded();
         let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
@@ -131,7 +132,7 @@ impl Service {
             || (is_awaited && newest >= unrecorded && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
         let has_failed = unrecorded.is_some() && (!can_agree || is_late);
         let is_owed = needs_own || has_failed || !cx.state.request_queue.is_open();
-        let owed = applied.delegated.filter(|_| is_owed);
+        let owed = if is_owed { applied.delegated } else { None };
         if mem::replace(&mut delegation.owed, owed).is_none() && has_failed {
             RareBranch::DelegationFailed.reached();
         }

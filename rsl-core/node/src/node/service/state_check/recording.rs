@@ -22,13 +22,17 @@ struct Voter<'a> {
 
 /// How the sender of a report computes its digest. `None` if the sender gives no digest.
 pub(in crate::node::service) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
-    let state = report.state.as_ref().filter(|_| report.reproduced.is_some())?;
+    let state = report.state.as_ref()?;
+    report.reproduced?;
     Some(DigestKind { version: report.version, since: state.digest_since, scheme: state.digest_scheme })
 }
 
 impl<'a> Voter<'a> {
     fn new(kind: Option<DigestKind>, state: &StateReport, digests: &'a [(Decree, u64)]) -> Option<Voter<'a>> {
-        let kind = kind.filter(|_| state.is_sound)?;
+        let kind = kind?;
+        if !state.is_sound {
+            return None;
+        }
         // No member runs a build below the version of the set. A record with a lower version would exempt a member whose
         // `digest_since_version` is left over from a withdrawn build.
         let kind = DigestKind { since: kind.since.max(state.set_version), ..kind };
@@ -82,8 +86,8 @@ impl Voters<'_> {
     fn agreed(&self, decree: Decree) -> Option<DigestRecord> {
         self.sound.iter().find_map(|candidate| {
             let record = candidate.record(decree, Basis::Majority)?;
-            let (holders, oldest) =
-                (self.sound.iter().filter(|voter| voter.has(record)), self.oldest_with(record)?);
+            let holders = self.sound.iter().filter(|voter| voter.has(record));
+            let oldest = self.oldest_with(record)?;
             let is_older = |voter: &Voter<'_>| voter.build < oldest && voter.kind.is_like(candidate.kind);
             let waits =
                 self.sound.iter().any(is_older) || self.unknown.is_some_and(|version| version < oldest);
@@ -98,7 +102,10 @@ impl Voters<'_> {
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
-        let all = Vec::from_iter(self.sound.iter().zip(records.filter(|_| self.unknown.is_none())?));
+        if self.unknown.is_some() {
+            return None;
+        }
+        let all = Vec::from_iter(self.sound.iter().zip(records?));
         let objects = |(older, _): &&(&Voter<'_>, DigestRecord)| {
             all.iter().any(|(other, theirs)| {
                 other.kind.is_like(older.kind) && self.oldest_with(*theirs) > Some(older.build)
@@ -111,7 +118,8 @@ impl Voters<'_> {
 impl Service {
     /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if any.
     pub(in crate::node::service) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
-        let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
+        let own = cx.settings.engine.member;
+        let own_state = self.state_report(cx, applied);
         let ids = || cx.members.voters().map(|node| node.id);
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));

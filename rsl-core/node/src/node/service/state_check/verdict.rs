@@ -44,7 +44,8 @@ impl Service {
         cx: &Context,
         now: Instant,
     ) -> Result<(), String> {
-        let (shared, own) = (&cx.state.service, cx.settings.engine.member);
+        let shared = &cx.state.service;
+        let own = cx.settings.engine.member;
         if shared.digest_kind().is_none() {
             return Err(
                 "its application offers no digest: use `rsl take-state` for each other member".to_owned()
@@ -88,7 +89,7 @@ impl Service {
             let withdrawn = if has_state { applied.withdrawn } else { Decree::ZERO };
             let agreement = &mut applied.agreement;
             agreement.is_chosen = self.judging.choice.is_some();
-            (agreement.verdict().filter(|_| has_state), agreement.to_save.max(withdrawn))
+            (if has_state { agreement.verdict() } else { None }, agreement.to_save.max(withdrawn))
         };
         let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
         cx.state.progress.set_refuted(is_refuted);
@@ -137,7 +138,10 @@ impl Service {
 
     /// The problem to report to the operator, if the state has failed to match a digest in the log.
     pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
-        let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
+        let own = cx.state.service.traits.get()?.version;
+        if cx.state.progress.lacks_state() {
+            return None;
+        }
         let applied = cx.state.service.applied.lock();
         let verdict = applied.agreement.verdict()?;
         let knows_all_values = !cx.state.service.has_unknown_values.load(Ordering::Relaxed);

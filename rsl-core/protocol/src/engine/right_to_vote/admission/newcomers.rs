@@ -78,7 +78,10 @@ impl Admission {
     /// Records a primary's confirmation that this process started before the configuration with the number `configuration` began. The
     /// confirmation is ignored unless `run` is this process's random id.
     pub(in crate::engine) fn note_introduction(&mut self, cx: &Context, run: u64, configuration: u32) {
-        if let Some(loss) = self.loss.as_mut().filter(|_| run == cx.run && configuration > 0) {
+        if let Some(loss) = self.loss.as_mut()
+            && run == cx.run
+            && configuration > 0
+        {
             loss.known_from.get_or_insert(configuration);
         }
     }

@@ -87,7 +87,10 @@ impl Loss {
     pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
         match (self.primary, newest) {
             (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
-            (_, Some(newest)) => (self.primary, self.primary_at) = (Some(newest), self.waited),
+            (_, Some(newest)) => {
+                self.primary = Some(newest);
+                self.primary_at = self.waited;
+            }
             (Some(first), None) if first.ballot.member == member => self.primary = None,
             (_, None) => {}
         }
@@ -227,9 +230,12 @@ impl Admission {
         circumstances: Circumstances,
     ) -> Result<RareBranch, Wait> {
         // An inactive replica may have no list of its peers, so that nobody would seem to be silent.
-        let Some(loss) = self.loss.as_ref().filter(|_| cx.is_member() && cx.role != Role::Inactive) else {
+        let Some(loss) = self.loss.as_ref() else {
             return Err(Wait::Membership);
         };
+        if !cx.is_member() || cx.role == Role::Inactive {
+            return Err(Wait::Membership);
+        }
         if loss.known_from.is_some_and(|first| first <= cx.configuration.number) {
             return Ok(RareBranch::AdmittedAsKnown);
         }

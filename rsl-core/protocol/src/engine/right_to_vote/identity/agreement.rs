@@ -193,7 +193,10 @@ impl Agreement {
                 round.answers.insert(announced.member, announced.claim);
             }
         }
-        let claim = announced.claim.filter(|_| self.claim.settled.is_none())?;
+        let claim = announced.claim?;
+        if self.claim.settled.is_some() {
+            return None;
+        }
         if let Some(set) = claim.settled
             && self.believes(announced.member, set, promised)
         {
@@ -252,9 +255,11 @@ impl Agreement {
         }
         if self.claim.settled.is_none() {
             if self.round.as_ref().is_none_or(|round| round.ballot != view.promised) {
-                let (ballot, answers) = (view.promised, BTreeMap::new());
+                let ballot = view.promised;
+                let answers = BTreeMap::new();
                 self.round = Some(Round { ballot, since: now, proposed: false, answers });
-                (self.ask_at, self.pause) = (now, FIRST_PAUSE);
+                self.ask_at = now;
+                self.pause = FIRST_PAUSE;
             }
             if let Some(claim) = self.decide(now) {
                 return Some(Step::Store(claim));
@@ -276,7 +281,7 @@ impl Agreement {
     /// Returns this replica's new view of the set's identity, which must be persisted. Returns `None` until enough members have replied.
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
-        let proposed = self.claim.proposal.filter(|_| round.proposed);
+        let proposed = if round.proposed { self.claim.proposal } else { None };
         let agrees = |claim: &SetClaim| match proposed {
             None => true,
             Some(own) => {

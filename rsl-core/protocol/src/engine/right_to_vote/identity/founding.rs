@@ -37,7 +37,8 @@ impl SetIdentity {
     /// list as this replica count.
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
-        let (mut heard, mut stated) = (0, 0);
+        let mut heard = 0;
+        let mut stated = 0;
         for (index, member) in self.ports.keys().enumerate() {
             let Some(known) = self.sender_filter.member(*member) else { continue };
             let place = u32::try_from(index + usize::from(self.member < *member)).ok();

@@ -178,7 +178,7 @@ impl SetIdentity {
     /// directory is empty or has lost its own identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
-        self.sender_filter.with_identity().filter(|_| self.is_adrift())
+        if self.is_adrift() { self.sender_filter.with_identity() } else { None }
     }
 
     /// Whether the set has no identity yet. This is the case if this replica has heard from every member, and no replica has announced an
@@ -391,12 +391,13 @@ impl SetIdentity {
         announcement: Option<&Announcement>,
     ) -> Result<(), Refusal> {
         let header = message.header();
-        let (member, own) = (header.member, self.settled());
+        let member = header.member;
+        let own = self.settled();
         // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the connection identifies the sender.
-        let asker = self
-            .caller(from, member)
-            .filter(|_| member.is_empty())
-            .and_then(|known| Some((known.member, known.list?.0)));
+        let asker = match self.caller(from, member) {
+            Some(known) if member.is_empty() => known.list.map(|list| (known.member, list.0)),
+            _ => None,
+        };
         let (named, number) = asker.unwrap_or((member, header.configuration));
         let address = self.addresses.get(&named).zip(self.ports.get(&named));
         let address = address.map(|(ip, port)| SocketAddrV4::new(*ip, *port));
@@ -405,7 +406,7 @@ impl SetIdentity {
         }
         // Check the address only if the sender is in this replica's configuration, because addresses can change between configurations.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
-        let address = address.filter(|_| stated.unwrap_or(number) == self.configuration);
+        let address = if stated.unwrap_or(number) == self.configuration { address } else { None };
         if member != self.member {
             self.sender_filter.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
@@ -433,7 +434,9 @@ impl SetIdentity {
             // Do not persist an unconfirmed identity while this replica belongs to no set, because a later primary would propose that
             // identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
-            self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
+            if !self.storing {
+                self.unstored = self.unstored.or(heard);
+            }
         }
         Ok(())
     }
@@ -488,7 +491,7 @@ impl SetIdentity {
     /// The time by which [`step`](Self::step) must be called again, even if no message arrives.
     #[must_use]
     pub fn deadline(&self, view: View) -> Option<Instant> {
-        let due = self.agreement.deadline(view).filter(|_| !self.storing);
+        let due = if self.storing { None } else { self.agreement.deadline(view) };
         due.map(|due| due.max(self.store_after))
     }
 

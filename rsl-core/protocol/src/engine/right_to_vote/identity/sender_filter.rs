@@ -222,9 +222,11 @@ impl SenderFilter {
             && let Some(news) = known
         {
             let others = self.connections.values_mut().flatten();
-            others
-                .filter(|other| (other.member, other.incarnation) == (member, news.incarnation))
-                .for_each(|other| *other = news);
+            for other in
+                others.filter(|other| (other.member, other.incarnation) == (member, news.incarnation))
+            {
+                *other = news;
+            }
         }
         if address.is_none() {
             return;
@@ -286,7 +288,8 @@ impl SenderFilter {
         expected: Expected,
     ) -> Result<(), Refusal> {
         let Some(known) = self.caller(from, member) else { return Ok(()) };
-        let (address, listens) = (from.address, SocketAddrV4::new(*from.address.ip(), known.port));
+        let address = from.address;
+        let listens = SocketAddrV4::new(*from.address.ip(), known.port);
         let (refusal, alert) = match (expected.set.zip(known.settled), expected.address) {
             (Some((own, theirs)), _) if own != theirs => {
                 (Refusal::OtherSet, IdentityAlert::OtherSet { member, address, theirs, own })

@@ -33,11 +33,12 @@ impl World<'_> {
     pub(in crate::faults::belonging) fn could_found(&self, host: usize) -> bool {
         let is_unaware =
             |host: &Node| matches!(host.seen.loss, Some((Loss::Empty { has_met_history: false }, _)));
-        let Some(own) =
-            self.nodes[host].seen.configuration.as_ref().filter(|_| is_unaware(&self.nodes[host]))
-        else {
+        let Some(own) = self.nodes[host].seen.configuration.as_ref() else {
             return false;
         };
+        if !is_unaware(&self.nodes[host]) {
+            return false;
+        }
         if self.plan.node.waits_for_all_founders {
             own.members.voters().all(|node| self.has_host(node.id, is_unaware))
         } else {
