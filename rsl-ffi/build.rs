@@ -1,4 +1,5 @@
-//! Gives the shared library its name, so that programs find it by name whatever path it was linked or loaded from.
+//! Gives the shared library its name, so that programs find it by name whatever path it was linked or loaded
+//! from.
 //!
 //! `RSL_SONAME` sets another one: an installed library has a number in it (`cargo xtask install`).
 

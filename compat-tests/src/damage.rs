@@ -1,8 +1,8 @@
 //! Ways to damage a working directory, by the names of the recorded corruption cases.
 //!
-//! A case is a change to the files of an undamaged directory that has the shape of the recorded one: logs `0`, `58`
-//! and `115`, checkpoints `57` and `114`, last vote 143. What a legacy replica made of each is recorded for versions 1
-//! and 4; the same damage in other versions must end the same way.
+//! A case is a change to the files of an undamaged directory that has the shape of the recorded one: logs
+//! `0`, `58` and `115`, checkpoints `57` and `114`, last vote 143. What a legacy replica made of each is
+//! recorded for versions 1 and 4; the same damage in other versions must end the same way.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -188,8 +188,9 @@ pub enum Legacy {
 use Legacy::{Dies, Fails, Starts};
 
 impl Case {
-    /// What a legacy replica does. Version 4 was seen, and version 1, which differs in what a checkpoint protects:
-    /// before version 4 the body is raw [STOR-41] [STOR-47], before version 3 the header is the next vote [STOR-38].
+    /// What a legacy replica does. Version 4 was seen, and version 1, which differs in what a checkpoint
+    /// protects: before version 4 the body is raw [STOR-41] [STOR-47], before version 3 the header is the
+    /// next vote [STOR-38].
     #[must_use]
     pub fn legacy(&self, version: u16) -> Legacy {
         let raw = version < 4;

@@ -8,8 +8,8 @@ use migration::host_state::HostState;
 use rsl_core::storage::{Directory, OsDisk, RestoreSettings, Restored, Retention, restore};
 use rsl_core::types::{MemberId, MemberSet, ProtocolVersion};
 
-/// Restarts a host on a directory, for real: torn tails are cut off, checkpoints that replayed requests ask for are
-/// saved, a log is opened. The lock is free again when this returns.
+/// Restarts a host on a directory, for real: torn tails are cut off, checkpoints that replayed requests ask
+/// for are saved, a log is opened. The lock is free again when this returns.
 ///
 /// # Errors
 /// When the replica would not start.

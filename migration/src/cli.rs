@@ -1,4 +1,5 @@
-//! The command line of `rsl`. Each subcommand has a module with its arguments and a `run` that returns the exit code.
+//! The command line of `rsl`. Each subcommand has a module with its arguments and a `run` that returns the
+//! exit code.
 
 use std::process::ExitCode;
 
@@ -43,10 +44,11 @@ enum Command {
     Inspect(inspect::Args),
     Verify(verify::Args),
     Replica(Box<replica::Args>),
-    /// Run one replica of the legacy model in place of ours: the contract of `rsl replica`, without our own options.
+    /// Run one replica of the legacy model in place of ours: the contract of `rsl replica`, without our own
+    /// options.
     ///
-    /// It behaves as the specification says of the old library, with its faults; a failed assertion ends the process
-    /// with code 1. It stands for an old replica where none is at hand, and is not for services.
+    /// It behaves as the specification says of the old library, with its faults; a failed assertion ends the
+    /// process with code 1. It stands for an old replica where none is at hand, and is not for services.
     LegacyModel(Box<replica::Args>),
     Settings(settings::Args),
     Upgrade(upgrade::Args),

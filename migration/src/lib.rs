@@ -1,5 +1,5 @@
-//! The program `rsl`. The public modules are those that tests also use: file inspection, and the driver that runs replica hosts as
-//! processes and checks their results.
+//! The program `rsl`. The public modules are those that tests also use: file inspection, and the driver that
+//! runs replica hosts as processes and checks their results.
 //!
 //! | folder | job |
 //! |---|---|

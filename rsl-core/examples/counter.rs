@@ -1,4 +1,5 @@
-//! A replicated counter: `cargo run --example counter -- 1` in one terminal, 2 and 3 in others, then type numbers.
+//! A replicated counter: `cargo run --example counter -- 1` in one terminal, 2 and 3 in others, then type
+//! numbers.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -56,7 +57,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let setup =
         Setup::new(config, ProtocolVersion::V6, node(own)?).members(members).wait_for_all_founders(true);
     let replica = Replica::start(setup, Arc::new(Counter::default()))?;
-    // A replica ends when it has to be started again, for instance because its log cannot be written. So does the process.
+    // A replica ends when it has to be started again, for instance because its log cannot be written. So does
+    // the process.
     let running = replica.clone();
     std::thread::spawn(move || match running.wait() {
         None | Some(StopReason::Unloaded) => {}

@@ -1,8 +1,9 @@
-//! Keeps the state of a service identical on several machines, through crashes: multi-Paxos with its own log, network and TLS.
+//! Keeps the state of a service identical on several machines, through crashes: multi-Paxos with its own log,
+//! network and TLS.
 //!
-//! A service implements [`Application`](replicated::Application), and runs one [`Replicated`](replicated::Replicated) on each
-//! machine. A write is answered when it is on the disks of a majority. A read at any member sees every write that was answered
-//! before.
+//! A service implements [`Application`](replicated::Application), and runs one
+//! [`Replicated`](replicated::Replicated) on each machine. A write is answered when it is on the disks of a
+//! majority. A read at any member sees every write that was answered before.
 //!
 //! ```
 //! use std::io::{self, Read, Write};
@@ -50,8 +51,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The library also reads and writes the messages and files of Azure's Replicated State Library (RSL), and can replace it in a
-//! running set.
+//! The library also reads and writes the messages and files of Azure's Replicated State Library (RSL), and
+//! can replace it in a running set.
 //!
 //! | module | for | feature |
 //! |---|---|---|
@@ -64,16 +65,18 @@
 //! | [`log`] | a diagnostic log that cannot stop a member | `log` |
 //! | [`types`] | decrees, member ids, member sets | |
 //!
-//! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these are on by default.
-//! So is `load-in-place`, which only the deprecated `json_state!` needs, and with which some other crates do
-//! not compile. To leave it out, write `default-features = false, features = ["standard"]`.
+//! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these
+//! are on by default. So is `load-in-place`, which only the deprecated `json_state!` needs, and with which
+//! some other crates do not compile. To leave it out, write
+//! `default-features = false, features = ["standard"]`.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
-//! In the repository, `docs/SERVICES.md` explains how to take a service to production. `[PROTO-66]` at the end of a sentence cites a clause
-//! of `docs/spec`.
+//! In the repository, `docs/SERVICES.md` explains how to take a service to production. `[PROTO-66]` at the
+//! end of a sentence cites a clause of `docs/spec`.
 
 #![forbid(unsafe_code)]
-#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+// They panic if the output is closed or the disk is full [HARD-581].
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 #[cfg(feature = "log")]
 pub mod log;
@@ -110,8 +113,8 @@ pub use rsl_core_storage as storage;
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
 
-/// The version of the library with the commit that it was built from, such as `1.1.0 (commit 0123abcd)`. In a debug build of a
-/// checkout, and without git, the commit is `unknown`.
+/// The version of the library with the commit that it was built from, such as `1.1.0 (commit 0123abcd)`. In a
+/// debug build of a checkout, and without git, the commit is `unknown`.
 pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILT_COMMIT"), ")");
 
 /// The example in the README of the repository.

@@ -1,8 +1,9 @@
 //! A subscriber for the diagnostic log that cannot stop a member.
 //!
-//! The library logs with `tracing`, also on the threads that keep a member alive. The usual subscriber of `tracing_subscriber` writes on
-//! those threads, so it blocks when its output stalls, and it panics when the output is closed or full. Here another thread writes, and
-//! lines that cannot be written are dropped and counted.
+//! The library logs with `tracing`, also on the threads that keep a member alive. The usual subscriber of
+//! `tracing_subscriber` writes on those threads, so it blocks when its output stalls, and it panics when the
+//! output is closed or full. Here another thread writes, and lines that cannot be written are dropped and
+//! counted.
 //!
 //! ```
 //! rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
@@ -19,11 +20,12 @@ use tracing_subscriber::fmt::MakeWriter;
 use crate::runtime::{LogThread, LogWork};
 use crate::types::Escaped;
 
-/// A thread that logs an error waits up to this long for the line to be written, because the process may be about to exit. While the output
-/// hangs, no thread waits.
+/// A thread that logs an error waits up to this long for the line to be written, because the process may be
+/// about to exit. While the output hangs, no thread waits.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
-/// Installs the global `tracing` subscriber. It writes all lines that are at least as severe as `level` to standard error.
+/// Installs the global `tracing` subscriber. It writes all lines that are at least as severe as `level` to
+/// standard error.
 ///
 /// # Errors
 /// When the process has a subscriber already, or can create no thread.
@@ -41,8 +43,8 @@ pub fn to(output: impl Write + Send + 'static, level: Level) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-/// A log writer for your own `tracing` subscriber. Pass it to `with_writer`. Writes never fail. Control characters within a line are
-/// escaped, so turn colours off.
+/// A log writer for your own `tracing` subscriber. Pass it to `with_writer`. Writes never fail. Control
+/// characters within a line are escaped, so turn colours off.
 #[derive(Clone, Debug)]
 pub struct Writer {
     thread: Arc<LogThread<String>>,

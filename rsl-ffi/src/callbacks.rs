@@ -1,4 +1,5 @@
-//! Wraps the application's table of callbacks in a [`StateMachine`], and its thread function in a [`ThreadSpawner`].
+//! Wraps the application's table of callbacks in a [`StateMachine`], and its thread function in a
+//! [`ThreadSpawner`].
 
 use std::ffi::c_void;
 use std::io::{self, Write};
@@ -30,20 +31,23 @@ pub struct rsl_cookie_sink {
 /// The library resolves host names itself; resolve_node is not called.
 pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 
-/// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's
-/// `ctx` as its first argument, must return normally, and may call the machine's request and query functions.
+/// The callbacks that the application implements. The struct is copied when a machine is created. Every
+/// callback receives the machine's `ctx` as its first argument, must return normally, and may call the
+/// machine's request and query functions.
 ///
-/// The thread that calls `rsl_machine_initialize` runs `load_state`, and executes the requests that are already in the log. The thread that
-/// unloads the machine runs the resulting aborts and `shut_down`.
+/// The thread that calls `rsl_machine_initialize` runs `load_state`, and executes the requests that are
+/// already in the log. The thread that unloads the machine runs the resulting aborts and `shut_down`.
 ///
-/// Each machine has its own threads for the other callbacks, created by the library or by `rsl_spawn`. The machine's main thread runs
-/// `can_become_primary`, `accept_message`, `notify_status`, the aborts of replicated requests, the notifications of a bootstrap, and the
-/// first `resolve_node` for each member of a configuration. A second thread executes requests and saves checkpoints. Further threads run
-/// fast reads. If `apply_on_loop` is set, then `before_execute`, `execute_replicated` and `after_execute` may also run on the consensus
-/// thread, which the library always creates itself.
+/// Each machine has its own threads for the other callbacks, created by the library or by `rsl_spawn`. The
+/// machine's main thread runs `can_become_primary`, `accept_message`, `notify_status`, the aborts of
+/// replicated requests, the notifications of a bootstrap, and the first `resolve_node` for each member of a
+/// configuration. A second thread executes requests and saves checkpoints. Further threads run fast reads. If
+/// `apply_on_loop` is set, then `before_execute`, `execute_replicated` and `after_execute` may also run on
+/// the consensus thread, which the library always creates itself.
 ///
-/// Callbacks with exclusive access run one at a time, and never during a callback with shared access. Callbacks with shared access may
-/// overlap each other. All other callbacks may overlap any callback on another thread.
+/// Callbacks with exclusive access run one at a time, and never during a callback with shared access.
+/// Callbacks with shared access may overlap each other. All other callbacks may overlap any callback on
+/// another thread.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {
@@ -51,14 +55,15 @@ pub struct rsl_callbacks {
     pub struct_size: u32,
     /// A combination of `RSL_CB_*` flags.
     pub flags: u32,
-    /// Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not
-    /// usable; the next older one is then tried. The reader belongs to the library. Mandatory.
+    /// Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the
+    /// checkpoint is not usable; the next older one is then tried. The reader belongs to the library.
+    /// Mandatory.
     pub load_state: Option<unsafe extern "C" fn(ctx: *mut c_void, reader_or_null: *mut rsl_reader) -> i32>,
     /// Runs with exclusive access. Called before the requests of a decree are executed.
     pub before_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Runs with exclusive access. Executes a request; its bytes are valid during the call. cookie is the request's cookie on the
-    /// machine where the request was submitted, and NULL elsewhere. Set *save_state, which starts as 0, to ask for a checkpoint.
-    /// Mandatory.
+    /// Runs with exclusive access. Executes a request; its bytes are valid during the call. cookie is the
+    /// request's cookie on the machine where the request was submitted, and NULL elsewhere. Set *save_state,
+    /// which starts as 0, to ask for a checkpoint. Mandatory.
     pub execute_replicated: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -70,21 +75,24 @@ pub struct rsl_callbacks {
     >,
     /// Runs with exclusive access. Called after all requests of a decree have been executed.
     pub after_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Executes a fast read. Runs with shared access if fast reads are serialized; otherwise it may run at any time. Mandatory.
+    /// Executes a fast read. Runs with shared access if fast reads are serialized; otherwise it may run at
+    /// any time. Mandatory.
     pub execute_fast_read: Option<
         unsafe extern "C" fn(ctx: *mut c_void, request: *const c_void, len: usize, cookie: *mut c_void),
     >,
-    /// Called when a request is aborted, and receives the request's cookie. A replicated request may still be executed, but without its
-    /// cookie. The callback has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
+    /// Called when a request is aborted, and receives the request's cookie. A replicated request may still be
+    /// executed, but without its cookie. The callback has exclusive access for replicated requests; for fast
+    /// reads it runs like execute_fast_read. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
-    /// Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to decline, which suspends
-    /// checkpoints until rsl_machine_allow_save_state. If a write fails, for example because the receiver has disconnected, still return 1,
-    /// so that only this save fails. Mandatory.
+    /// Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to
+    /// decline, which suspends checkpoints until rsl_machine_allow_save_state. If a write fails, for example
+    /// because the receiver has disconnected, still return 1, so that only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
-    /// Runs with shared access. Reports that the checkpoint of decree `seq` is now durable. `file` is its path.
+    /// Runs with shared access. Reports that the checkpoint of decree `seq` is now durable. `file` is its
+    /// path.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
-    /// Runs with shared access. A checkpoint was copied from another replica. `file_or_null` is NULL if the application requested a copy,
-    /// but no replica could supply one.
+    /// Runs with shared access. A checkpoint was copied from another replica. `file_or_null` is NULL if the
+    /// application requested a copy, but no replica could supply one.
     pub state_copied: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -93,25 +101,29 @@ pub struct rsl_callbacks {
             cookie: *mut c_void,
         ),
     >,
-    /// Runs with exclusive access. The machine has become primary (1), or is not primary any more (0). Mandatory.
+    /// Runs with exclusive access. The machine has become primary (1), or is not primary any more (0).
+    /// Mandatory.
     pub notify_status: Option<unsafe extern "C" fn(ctx: *mut c_void, is_primary: i32)>,
-    /// Runs with exclusive access. The machine has executed everything that was chosen under earlier primaries.
+    /// Runs with exclusive access. The machine has executed everything that was chosen under earlier
+    /// primaries.
     pub notify_primary_recovered: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Runs with exclusive access. The configuration has changed. If this machine requested the change, cookie is the cookie of
-    /// that request. Mandatory.
+    /// Runs with exclusive access. The configuration has changed. If this machine requested the change,
+    /// cookie is the cookie of that request. Mandatory.
     pub notify_configuration_changed: Option<unsafe extern "C" fn(ctx: *mut c_void, cookie: *mut c_void)>,
-    /// Runs with exclusive access. Called when a configuration change that this machine requested is aborted, and receives the cookie of
-    /// that request. notify_configuration_changed will not get that cookie. Mandatory.
+    /// Runs with exclusive access. Called when a configuration change that this machine requested is aborted,
+    /// and receives the cookie of that request. notify_configuration_changed will not get that cookie.
+    /// Mandatory.
     pub abort_change_configuration:
         Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
     /// Returns whether this machine may start an election. A NULL callback means yes.
     pub can_become_primary: Option<unsafe extern "C" fn(ctx: *mut c_void, sink: *mut rsl_cookie_sink) -> i32>,
-    /// Returns whether a vote or Prepare from the member `from` should be answered. `data` is the sender's primary cookie, or NULL if there
-    /// is none. A NULL callback means yes.
+    /// Returns whether a vote or Prepare from the member `from` should be answered. `data` is the sender's
+    /// primary cookie, or NULL if there is none. A NULL callback means yes.
     pub accept_message: Option<
         unsafe extern "C" fn(ctx: *mut c_void, from: *const rsl_node, data: *const c_void, len: u32) -> i32,
     >,
-    /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like RSL_CB_DEFAULT_RESOLVE.
+    /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like
+    /// RSL_CB_DEFAULT_RESOLVE.
     pub resolve_node: Option<unsafe extern "C" fn(ctx: *mut c_void, node: *mut rsl_node) -> i32>,
     /// Called when the machine has ended, or is about to end. No other callback follows. Mandatory.
     pub shut_down: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status)>,
@@ -145,17 +157,18 @@ pub(crate) fn cookie_in(cookie: *mut c_void) -> Cookie {
 }
 
 fn cookie_out(cookie: Cookie) -> *mut c_void {
-    // The cookie always fits in a `usize`, because it was made from a pointer of this process, and only 64-bit targets are supported.
+    // The cookie always fits in a `usize`, because it was made from a pointer of this process, and only
+    // 64-bit targets are supported.
     usize::try_from(cookie.0).map_or(std::ptr::null_mut(), std::ptr::with_exposed_provenance_mut)
 }
 
-/// Calls one callback of the table, with the context as its first argument. Yields `$otherwise` if the callback is
-/// absent, or if the application takes no more callbacks.
+/// Calls one callback of the table, with the context as its first argument. Yields `$otherwise` if the
+/// callback is absent, or if the application takes no more callbacks.
 macro_rules! call {
     ($machine:expr, $name:ident($($argument:expr),*), else $otherwise:expr) => {
         match $machine.table.$name.filter(|_| $machine.listens()) {
-            // SAFETY: `rsl_machine_create` requires that the callbacks can be called with this context from any thread until the machine is
-            // released. The arguments stay valid until the callback returns.
+            // SAFETY: `rsl_machine_create` requires that the callbacks can be called with this context from
+            // any thread until the machine is released. The arguments stay valid until the callback returns.
             Some(callback) => unsafe { callback($machine.ctx.0, $($argument),*) },
             None => $otherwise,
         }
@@ -171,8 +184,8 @@ impl Machine {
         !self.is_muted() && !is_cancelled()
     }
 
-    /// Aborts the restore if a callback has cancelled it. This check runs after each callback of a restore, so that the restore goes no
-    /// further than the callback that cancelled it.
+    /// Aborts the restore if a callback has cancelled it. This check runs after each callback of a restore,
+    /// so that the restore goes no further than the callback that cancelled it.
     fn leave_cancelled_restore(&self) {
         if is_cancelled() && self.life() == Life::Starting {
             leave();
@@ -190,7 +203,8 @@ impl StateMachine for Machine {
         let handle =
             reader.as_mut().map_or(std::ptr::null_mut(), |reader| (&raw mut *reader).cast::<rsl_reader>());
         born(handle);
-        // If callbacks have been turned off, the load counts as a success, so that the checkpoint is not treated as damaged.
+        // If callbacks have been turned off, the load counts as a success, so that the checkpoint is not
+        // treated as damaged.
         let loaded = call!(self, load_state(handle), else 1) != 0;
         dead(handle);
         self.leave_cancelled_restore();
@@ -218,12 +232,12 @@ impl StateMachine for Machine {
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         let Some(store) = *self.store.lock() else { return Ok(None) };
         let answers = || self.listens() && !self.has_failed();
-        // SAFETY: this method is called only while the replica is starting or running, and `answers` checks that callbacks are still
-        // enabled.
+        // SAFETY: this method is called only while the replica is starting or running, and `answers` checks
+        // that callbacks are still enabled.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
-        // Discard the position if the application failed or was released during the call. A wrong position is dangerous, because the
-        // library may delete the log up to it.
+        // Discard the position if the application failed or was released during the call. A wrong position is
+        // dangerous, because the library may delete the log up to it.
         match position {
             Some(position) if answers() => Ok(Some(position)),
             _ => Err(io::Error::other("the application has failed or is gone")),
@@ -249,12 +263,13 @@ impl StateMachine for Machine {
         let saved = call!(self, try_save_state(handle), else 0) != 0;
         dead(handle);
         self.leave_cancelled_restore();
-        // Discard the checkpoint also if callbacks were disabled or the application failed, because the application may then have destroyed
-        // its state during the save.
+        // Discard the checkpoint also if callbacks were disabled or the application failed, because the
+        // application may then have destroyed its state during the save.
         if !saved || !self.listens() || self.has_failed() {
             return SaveAnswer::Refused;
         }
-        // A failed write does not suspend later checkpoints. They are suspended only if the save is refused [CABI-53].
+        // A failed write does not suspend later checkpoints. They are suspended only if the save is
+        // refused [CABI-53].
         if writer.result().is_ok() { SaveAnswer::Saved } else { SaveAnswer::Failed }
     }
 
@@ -298,7 +313,8 @@ impl StateMachine for Machine {
     fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
         let node = c_node(from);
         let data = if cookie.is_empty() { std::ptr::null() } else { cookie.as_ptr().cast() };
-        // The length fits in a `u32`, because the cookie is part of a message, and a message's length has 32 bits.
+        // The length fits in a `u32`, because the cookie is part of a message, and a message's length has 32
+        // bits.
         let len = u32::try_from(cookie.len()).unwrap_or(u32::MAX);
         call!(self, accept_message(&raw const node, data, len), else 1) != 0
     }
@@ -325,7 +341,8 @@ impl StateMachine for Machine {
     }
 
     fn reload_in_place(&self) -> bool {
-        // Skip the exit policy if the machine is being unloaded with `keep_process` set, because the process will not exit anyway.
+        // Skip the exit policy if the machine is being unloaded with `keep_process` set, because the process
+        // will not exit anyway.
         let keep_process = matches!(self.life(), Life::Running { keep_process: true, .. });
         !keep_process && exit_policy().ask(self.handle(), RSL_EXIT_REASON_SHUTDOWN, 0) != 0
     }
@@ -336,8 +353,8 @@ impl StateMachine for Machine {
     }
 }
 
-/// Sets the primary cookie, which this machine sends with its Prepare message and its log entries. Call this only inside
-/// `can_become_primary`. A later call replaces the cookie. The bytes are copied.
+/// Sets the primary cookie, which this machine sends with its Prepare message and its log entries. Call this
+/// only inside `can_become_primary`. A later call replaces the cookie. The bytes are copied.
 ///
 /// # Safety
 /// `sink` was passed to the running callback; `data` is valid for `len` bytes.
@@ -382,10 +399,12 @@ impl ThreadSpawner for AppThreads {
     fn spawn(&self, name: &str, priority: Priority, body: Body) -> io::Result<()> {
         let Some(spawn) = self.0.spawn else { return Err(io::ErrorKind::Unsupported.into()) };
         let arg = Box::into_raw(Box::new(body));
-        // SAFETY: the application's function follows the contract of `rsl_spawn`, and `arg` is the box that `thread_main` expects.
+        // SAFETY: the application's function follows the contract of `rsl_spawn`, and `arg` is the box that
+        // `thread_main` expects.
         let result = unsafe { spawn(self.0.ctx, Some(thread_main), priority as i32, arg.cast()) };
         if result != 0 {
-            // SAFETY: a non-zero result of `spawn` guarantees that `thread_main` will never run, so this function still owns the box.
+            // SAFETY: a non-zero result of `spawn` guarantees that `thread_main` will never run, so this
+            // function still owns the box.
             drop(unsafe { Box::from_raw(arg) });
             return Err(io::Error::other(format!(
                 "the application could not create the thread {name}: {result}"

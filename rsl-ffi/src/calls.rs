@@ -36,11 +36,12 @@ fn below_4_gib(request: &[u8]) -> Result<&[u8], Fail> {
     }
 }
 
-/// Submits a request. This function never blocks, runs no callback, and copies the bytes. The cookie may have any value. After `RSL_OK`,
-/// the cookie comes back in exactly one call of `execute_replicated` or `abort_request`. After any other result, no callback receives it.
+/// Submits a request. This function never blocks, runs no callback, and copies the bytes. The cookie may have
+/// any value. After `RSL_OK`, the cookie comes back in exactly one call of `execute_replicated` or
+/// `abort_request`. After any other result, no callback receives it.
 ///
-/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
-/// RSL_E_TOO_LARGE.
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN,
+/// RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -60,14 +61,15 @@ pub unsafe extern "C" fn rsl_machine_replicate(
     })
 }
 
-/// Submits a request on any machine of the set. The request is forwarded to the primary, which must also support ABI 1.10. During
-/// elections, the request waits for up to `timeout_ms`. It is executed once at most. Never blocks, never calls back. The bytes are copied.
-/// After RSL_OK the cookie comes back on this machine, in exactly one execute_replicated or abort_request. A request that is aborted with
-/// RSL_NOT_FORWARDED or RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its
-/// cookie.
+/// Submits a request on any machine of the set. The request is forwarded to the primary, which must also
+/// support ABI 1.10. During elections, the request waits for up to `timeout_ms`. It is executed once at most.
+/// Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on this machine,
+/// in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or
+/// RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed,
+/// without its cookie.
 ///
-/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied,
-/// RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on
+/// disk is being copied, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -86,12 +88,12 @@ pub unsafe extern "C" fn rsl_machine_forward(
     })
 }
 
-/// Submits a fast read that needs the state of decree max_seen or later. If that decree is not executed yet and timeout_ms is 0, the read
-/// is rejected at once. This function runs no callback, and copies the bytes. After RSL_OK, the cookie comes back in exactly one call of
-/// execute_fast_read or abort_request.
+/// Submits a fast read that needs the state of decree max_seen or later. If that decree is not executed yet
+/// and timeout_ms is 0, the read is rejected at once. This function runs no callback, and copies the bytes.
+/// After RSL_OK, the cookie comes back in exactly one call of execute_fast_read or abort_request.
 ///
-/// Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
-/// RSL_E_STATE, RSL_E_TOO_LARGE.
+/// Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large,
+/// RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -113,11 +115,13 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
     })
 }
 
-/// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks a
-/// majority, but writes nothing to the log. This function runs no callback, and copies the bytes. After `RSL_OK`, the cookie comes back
-/// exactly once: in `execute_fast_read`, or in `abort_request` if `timeout_ms` expires.
+/// Submits a read that sees every request that any machine of the set answered before this call. To ensure
+/// this, the machine asks a majority, but writes nothing to the log. This function runs no callback, and
+/// copies the bytes. After `RSL_OK`, the cookie comes back exactly once: in `execute_fast_read`, or in
+/// `abort_request` if `timeout_ms` expires.
 ///
-/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
+/// RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -137,12 +141,13 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
     })
 }
 
-/// Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
-/// them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
-/// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the configuration cookie in
-/// `members`.
+/// Proposes another member set. It first waits up to a second for the added members to answer, and up to
+/// three seconds in all if one of them has an empty directory. After RSL_OK the cookie comes back in exactly
+/// one notify_configuration_changed or abort_change_configuration. That cookie stays in this process; data
+/// that peers should see goes into the configuration cookie in `members`.
 ///
-/// Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
+/// Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN,
+/// RSL_E_STATE.
 ///
 /// # Safety
 /// `machine` is a handle; `members` follows the pointer rules of this library.
@@ -160,8 +165,8 @@ pub unsafe extern "C" fn rsl_machine_change_configuration(
     })
 }
 
-/// Starts a thread that copies a checkpoint from a peer. The peer's checkpoint must be at least as new as the local one. After RSL_OK,
-/// state_copied is called exactly once with this cookie.
+/// Starts a thread that copies a checkpoint from a peer. The peer's checkpoint must be at least as new as the
+/// local one. After RSL_OK, state_copied is called exactly once with this cookie.
 ///
 /// Errors: RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///
@@ -179,8 +184,8 @@ pub unsafe extern "C" fn rsl_machine_copy_state(
     })
 }
 
-/// Asks the machine to start one election. If a checkpoint or the execution of committed decrees prevents that, the machine keeps trying
-/// for up to an election delay.
+/// Asks the machine to start one election. If a checkpoint or the execution of committed decrees prevents
+/// that, the machine keeps trying for up to an election delay.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -189,9 +194,9 @@ pub unsafe extern "C" fn rsl_machine_attempt_promotion(machine: *mut rsl_machine
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::attempt_promotion) })
 }
 
-/// Makes the machine step down as primary. Once a majority has accepted that, the machine shuts down and the process ends with code 0,
-/// unless the exit policy says otherwise. The call is ignored if the machine is not primary, the protocol version is below 5, or no other
-/// member can take over.
+/// Makes the machine step down as primary. Once a majority has accepted that, the machine shuts down and the
+/// process ends with code 0, unless the exit policy says otherwise. The call is ignored if the machine is not
+/// primary, the protocol version is below 5, or no other member can take over.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -200,7 +205,8 @@ pub unsafe extern "C" fn rsl_machine_relinquish_primary(machine: *mut rsl_machin
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::relinquish_primary) })
 }
 
-/// Sets the election delay. The new value applies the next time the election timer is set. A value of 0 means 100 ms.
+/// Sets the election delay. The new value applies the next time the election timer is set. A value of 0 means
+/// 100 ms.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -215,7 +221,8 @@ pub unsafe extern "C" fn rsl_machine_change_election_delay(
     })
 }
 
-/// Sets whether the machine may save checkpoints. Pass 0 to suspend saving. The setting does not survive a restart.
+/// Sets whether the machine may save checkpoints. Pass 0 to suspend saving. The setting does not survive a
+/// restart.
 ///
 /// # Safety
 /// `machine` is a handle.

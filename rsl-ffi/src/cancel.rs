@@ -1,4 +1,5 @@
-//! Lets a callback cancel the library call that invoked it. This applies to calls that run their callbacks on the caller's thread.
+//! Lets a callback cancel the library call that invoked it. This applies to calls that run their callbacks on
+//! the caller's thread.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -42,14 +43,16 @@ pub(crate) fn is_cancelled() -> bool {
     CALL.get() == Call::Cancelled
 }
 
-/// Aborts a restore at once by unwinding. Only the library's stack frames are unwound. The files are left as if the process had crashed.
+/// Aborts a restore at once by unwinding. Only the library's stack frames are unwound. The files are left as
+/// if the process had crashed.
 pub(crate) fn leave() -> ! {
     resume_unwind(Box::new(Left));
 }
 
-/// Cancels the library call that is running the current callback on this thread. Use it in a callback that cannot continue, for example
-/// after an exception. It applies to rsl_machine_initialize, rsl_machine_replay*, rsl_machine_copy_state and unloading. The cancelled call
-/// runs no further callback of the machine, releases its resources, and returns RSL_E_CALLBACK. A cancelled unload does not end the
+/// Cancels the library call that is running the current callback on this thread. Use it in a callback that
+/// cannot continue, for example after an exception. It applies to rsl_machine_initialize,
+/// rsl_machine_replay*, rsl_machine_copy_state and unloading. The cancelled call runs no further callback of
+/// the machine, releases its resources, and returns RSL_E_CALLBACK. A cancelled unload does not end the
 /// process. reason may be any value, and is returned by rsl_take_cancel_reason.
 ///
 /// Errors: RSL_E_STATE when this thread is in no such call, or the call has already been cancelled.
@@ -65,7 +68,8 @@ pub extern "C" fn rsl_cancel_call(reason: *mut c_void) -> rsl_status {
     })
 }
 
-/// Returns the reason of the last rsl_cancel_call on this thread, and clears it. Returns NULL if there is none.
+/// Returns the reason of the last rsl_cancel_call on this thread, and clears it. Returns NULL if there is
+/// none.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_take_cancel_reason() -> *mut c_void {
     REASON.replace(ptr::null_mut())

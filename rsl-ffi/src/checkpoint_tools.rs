@@ -38,14 +38,16 @@ fn refused(error: &RewriteError) -> Fail {
     Fail::new(code, error.to_string())
 }
 
-/// Writes the checkpoint `<dir>/<last_seq>.codex`. last_seq is the last executed decree, and must be above 0. configuration_number is the
-/// configuration at that decree. In protocol versions 1 and 2, the members are ignored and may be NULL. The function calls save once, on
-/// this thread. The file appears only when it is complete.
+/// Writes the checkpoint `<dir>/<last_seq>.codex`. last_seq is the last executed decree, and must be above 0.
+/// configuration_number is the configuration at that decree. In protocol versions 1 and 2, the members are
+/// ignored and may be NULL. The function calls save once, on this thread. The file appears only when it is
+/// complete.
 ///
 /// Errors: RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
 ///
 /// # Safety
-/// `dir` is a string; `members_or_null` follows the pointer rules of this library; `save` can be called with `ctx`.
+/// `dir` is a string; `members_or_null` follows the pointer rules of this library; `save` can be called with
+/// `ctx`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_checkpoint_save(
     dir: *const c_char,
@@ -65,7 +67,8 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
             let mut writer = Writer::borrowed(file);
             let handle = (&raw mut writer).cast::<rsl_writer>();
             born(handle);
-            // SAFETY: the caller guarantees that `save` can be called with `ctx`. The writer stays valid until `save` returns.
+            // SAFETY: the caller guarantees that `save` can be called with `ctx`. The writer stays valid
+            // until `save` returns.
             unsafe { save(ctx, handle) };
             dead(handle);
             let failed = |code| io::Error::other(format!("writing the state failed with {code}"));
@@ -76,8 +79,9 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
     })
 }
 
-/// Replaces the members in a checkpoint file, and keeps the application's state. Pass 3 or 4 as version_or_0 to set the file's protocol
-/// version. Pass 0 to keep the current version, which must be at least 3. The file is replaced only when the new file is complete.
+/// Replaces the members in a checkpoint file, and keeps the application's state. Pass 3 or 4 as version_or_0
+/// to set the file's protocol version. Pass 0 to keep the current version, which must be at least 3. The file
+/// is replaced only when the new file is complete.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
 ///
@@ -98,7 +102,8 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
-        // Remove any pending membership change from the configuration cookie, which the caller may have copied from this file.
+        // Remove any pending membership change from the configuration cookie, which the caller may have
+        // copied from this file.
         let members = members.without_wish().unwrap_or(members);
         change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })
@@ -108,9 +113,11 @@ fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk)
 }
 
-/// Reads the members and the configuration cookie from a checkpoint file. Release the result with rsl_member_set_free.
+/// Reads the members and the configuration cookie from a checkpoint file. Release the result with
+/// rsl_member_set_free.
 ///
-/// Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older than version 3.
+/// Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older
+/// than version 3.
 ///
 /// # Safety
 /// `path` is a string; `out` can be written.
@@ -133,8 +140,8 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
 
 /// Copies the path of the highest-numbered checkpoint in dir into buffer. The file's content is not checked.
 ///
-/// Errors: ERROR_INVALID_PARAMETER for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND, and
-/// ERROR_INSUFFICIENT_BUFFER if the path was truncated.
+/// Errors: ERROR_INVALID_PARAMETER for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND,
+/// ERROR_FILE_NOT_FOUND, and ERROR_INSUFFICIENT_BUFFER if the path was truncated.
 ///
 /// # Safety
 /// `dir` is a string; `buffer` is valid for `cap` bytes.

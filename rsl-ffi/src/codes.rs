@@ -2,16 +2,18 @@
 
 use std::io;
 
-/// The result of most functions. The values 0..6 are those of the legacy `RSLResponseCode`. Values from 100 up are response codes that this
-/// library adds. A negative value means that the call itself was invalid or has failed, and `rsl_last_error` gives the reason. The codes
-/// are never renumbered.
+/// The result of most functions. The values 0..6 are those of the legacy `RSLResponseCode`. Values from 100
+/// up are response codes that this library adds. A negative value means that the call itself was invalid or
+/// has failed, and `rsl_last_error` gives the reason. The codes are never renumbered.
 pub type rsl_status = i32;
 
-/// Success. If the call submitted a request, the request was accepted, and its cookie comes back exactly once.
+/// Success. If the call submitted a request, the request was accepted, and its cookie comes back exactly
+/// once.
 pub const RSL_OK: rsl_status = 0;
 /// This replica has not yet executed the decree that the fast read needs.
 pub const RSL_FAST_READ_STALE: rsl_status = 1;
-/// This replica is not the primary. If a request is aborted with this code, the outcome of the request is unknown.
+/// This replica is not the primary. If a request is aborted with this code, the outcome of the request is
+/// unknown.
 pub const RSL_NOT_PRIMARY: rsl_status = 2;
 /// The replica is draining its requests, or is shutting down.
 pub const RSL_SHUTTING_DOWN: rsl_status = 3;
@@ -23,11 +25,13 @@ pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;
 pub const RSL_INVALID_PARAMETER: rsl_status = 6;
 /// The request queue has reached its size limit; try again later.
 pub const RSL_QUEUE_FULL: rsl_status = 100;
-/// A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be executed. Since ABI 1.10.
+/// A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be
+/// executed. Since ABI 1.10.
 pub const RSL_NOT_FORWARDED: rsl_status = 101;
 /// An argument is NULL, out of range or malformed.
 pub const RSL_E_ARGUMENT: rsl_status = -1;
-/// The machine is in the wrong state for this call: it is not initialised, was unloaded, or is already running.
+/// The machine is in the wrong state for this call: it is not initialised, was unloaded, or is already
+/// running.
 pub const RSL_E_STATE: rsl_status = -2;
 /// The call was made from a callback, and would deadlock by waiting for that callback.
 pub const RSL_E_REENTRANT: rsl_status = -3;
@@ -86,7 +90,8 @@ pub const RSL_WIN32_NAME_TOO_LONG: rsl_win32 = 206;
 /// Win32: the device failed.
 pub const RSL_WIN32_IO_DEVICE: rsl_win32 = 1117;
 
-/// Converts an I/O error to a Win32 error number. The result is never an errno. On Windows, the system's own number is used [API-7].
+/// Converts an I/O error to a Win32 error number. The result is never an errno. On Windows, the system's own
+/// number is used [API-7].
 pub(crate) fn win32(error: &io::Error) -> rsl_win32 {
     #[cfg(windows)]
     if let Some(number) =

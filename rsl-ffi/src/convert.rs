@@ -88,13 +88,15 @@ pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> 
     // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let cookie =
         unsafe { bytes(view.cookie, view.cookie_len as usize) }.map_err(|fail| fail.about("cookie"))?;
-    // Copy at most one byte or node beyond each limit. That is enough for the later validation to reject an oversized set.
+    // Copy at most one byte or node beyond each limit. That is enough for the later validation to reject an
+    // oversized set.
     let cookie = &cookie[..cookie.len().min(MAX_MEMBER_SET_COOKIE + 1)];
     let nodes = nodes.iter().take(usize::from(u16::MAX) + 1).map(node).collect::<Result<_, _>>()?;
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })
 }
 
-/// Rejects a list of members that is invalid in every protocol version. This check works even if no machine is running [API-108].
+/// Rejects a list of members that is invalid in every protocol version. This check works even if no machine
+/// is running [API-108].
 pub(crate) fn usable(members: MemberSet) -> Result<MemberSet, Fail> {
     match members.verify(ProtocolVersion::V6) {
         Ok(()) => Ok(members),
@@ -109,8 +111,8 @@ pub(crate) fn version(number: i32) -> Result<ProtocolVersion, Fail> {
         .ok_or_else(|| Fail::argument(format!("protocol version {number} is unknown")))
 }
 
-/// Converts seconds to a `Duration`. A negative number becomes `Duration::MAX`, so that the later range check fails with an error that
-/// names the parameter.
+/// Converts seconds to a `Duration`. A negative number becomes `Duration::MAX`, so that the later range check
+/// fails with an error that names the parameter.
 fn seconds(count: i64) -> Duration {
     u64::try_from(count).map_or(Duration::MAX, Duration::from_secs)
 }
@@ -168,8 +170,8 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         })
 }
 
-/// Returns the title that the legacy library uses in its notification about a failed start. For a directory error, the title says which
-/// directory was the first that could not be created [API-46].
+/// Returns the title that the legacy library uses in its notification about a failed start. For a directory
+/// error, the title says which directory was the first that could not be created [API-46].
 pub(crate) fn title(error: &StartError, config: &Config, member: MemberId) -> &'static str {
     let error = match error {
         StartError::Directory(cause) if !matches!(cause, DirectoryError::Journal { .. }) => cause,

@@ -14,8 +14,8 @@ use crate::guard::{Fail, dead, no_panic};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::waiting::Waiting;
 
-/// The time limit for a running machine to stop when its handle is released. There is a limit because a callback may hang, or wait
-/// for the caller.
+/// The time limit for a running machine to stop when its handle is released. There is a limit because a
+/// callback may hang, or wait for the caller.
 const ABANDONING: Duration = Duration::from_secs(1);
 
 /// Arranges for `attend`, which handles the end of a replica, to run when the machine's replica stops.
@@ -23,12 +23,12 @@ pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
     let machine = Arc::clone(machine);
     replica.when_ended(move |reason| {
         if is_cancelled() {
-            // A callback has thrown an exception while the machine was ending. The exception must reach the caller, so the process must not
-            // end.
+            // A callback has thrown an exception while the machine was ending. The exception must reach the
+            // caller, so the process must not end.
             machine.keep_process();
         }
-        // Run `attend`, which handles the end of the replica, on its own thread. It may end the process, and ending the process waits for
-        // other threads.
+        // Run `attend`, which handles the end of the replica, on its own thread. It may end the process, and
+        // ending the process waits for other threads.
         let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
         if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
             fatal(&format!("cannot create a thread for the end of a replica: {error}"));
@@ -53,14 +53,16 @@ fn attend(machine: &Machine, reason: StopReason) {
                 orderly_exit(machine.handle());
             }
         }
-        // Do not consult the exit policy again, because that was already done before the replica stopped [CABI-26].
+        // Do not consult the exit policy again, because that was already done before the replica
+        // stopped [CABI-26].
         StopReason::CheckpointCopied | StopReason::Relinquished => {
             tracing::info!(?reason, "the replica has ended and must be started again");
             if !keep_process {
                 exit_now();
             }
         }
-        // Only this application has failed: the library and the other machines are unaffected. The replica has logged an alert.
+        // Only this application has failed: the library and the other machines are unaffected. The replica
+        // has logged an alert.
         StopReason::ApplicationFailed(_) => {}
         StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
             fatal(&why)
@@ -71,13 +73,14 @@ fn attend(machine: &Machine, reason: StopReason) {
     machine.set_life(Life::Idle);
 }
 
-/// Stops the machine. Committed decrees are executed, waiting requests are aborted with `RSL_SHUTTING_DOWN`, `shut_down` is called, all
-/// threads end, and the ports close. The aborts and `shut_down` run on this thread. If the machine was initialised without `rsl_spawn`, the
-/// process then exits with code 0, unless the exit policy prevents that.
+/// Stops the machine. Committed decrees are executed, waiting requests are aborted with `RSL_SHUTTING_DOWN`,
+/// `shut_down` is called, all threads end, and the ports close. The aborts and `shut_down` run on this
+/// thread. If the machine was initialised without `rsl_spawn`, the process then exits with code 0, unless the
+/// exit policy prevents that.
 ///
-/// The call normally waits for all these steps. It returns without waiting if it is made from a callback of this machine, or from a
-/// callback of a machine that this machine is unloading. It does nothing if the machine is not running. The machine may be initialised
-/// again.
+/// The call normally waits for all these steps. It returns without waiting if it is made from a callback of
+/// this machine, or from a callback of a machine that this machine is unloading. It does nothing if the
+/// machine is not running. The machine may be initialised again.
 ///
 /// Errors: `RSL_E_CALLBACK` after `rsl_cancel_call`.
 ///
@@ -106,8 +109,8 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
     unloaded
 }
 
-/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After rsl_cancel_call the
-/// remaining machines keep running.
+/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them.
+/// After rsl_cancel_call the remaining machines keep running.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_unload_all() {
     guard!((), [] {
@@ -134,12 +137,13 @@ pub extern "C" fn rsl_unload_all() {
     });
 }
 
-/// Ends this machine alone, because the application cannot continue: it logs the reason, aborts waiting requests, and calls shut_down. The
-/// process continues, and the machine may be initialised again. If the machine is starting, the start fails instead. Never waits.
+/// Ends this machine alone, because the application cannot continue: it logs the reason, aborts waiting
+/// requests, and calls shut_down. The process continues, and the machine may be initialised again. If the
+/// machine is starting, the start fails instead. Never waits.
 ///
-/// Call it inside the callback that fails, and return from that callback as usual. The decree gets no further execute_replicated and no
-/// after_execute; the non-NULL cookies of its remaining requests come back in `abort_request`. After a restart, the decree is executed
-/// again.
+/// Call it inside the callback that fails, and return from that callback as usual. The decree gets no further
+/// execute_replicated and no after_execute; the non-NULL cookies of its remaining requests come back in
+/// `abort_request`. After a restart, the decree is executed again.
 ///
 /// Errors: RSL_E_STATE. Since ABI 1.10.
 ///
@@ -151,7 +155,8 @@ pub unsafe extern "C" fn rsl_machine_fail(
     reason_or_null: *const c_char,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
-        // The reason may be a system message in any encoding. Invalid UTF-8 must not keep the machine from ending.
+        // The reason may be a system message in any encoding. Invalid UTF-8 must not keep the machine from
+        // ending.
         let reason = if reason_or_null.is_null() {
             "no reason given".into()
         } else {
@@ -162,8 +167,9 @@ pub unsafe extern "C" fn rsl_machine_fail(
     })
 }
 
-/// Releases a machine. If the machine is running, it is stopped first. The usual shutdown callbacks run, but the process does not end.
-/// Inside a callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
+/// Releases a machine. If the machine is running, it is stopped first. The usual shutdown callbacks run, but
+/// the process does not end. Inside a callback of this machine, the call acts like rsl_machine_abandon. NULL
+/// is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
@@ -187,8 +193,9 @@ fn destroy(machine: &Machine) {
     }
 }
 
-/// Releases a machine without starting any further callback, not even shut_down. Use it when ctx is about to become invalid, as in a
-/// destructor. A running machine is stopped without ending the process, and the call waits up to a second for it to stop. NULL is allowed.
+/// Releases a machine without starting any further callback, not even shut_down. Use it when ctx is about to
+/// become invalid, as in a destructor. A running machine is stopped without ending the process, and the call
+/// waits up to a second for it to stop. NULL is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
@@ -202,7 +209,8 @@ pub unsafe extern "C" fn rsl_machine_abandon(machine: *mut rsl_machine) {
 
 fn abandon(machine: &Machine) {
     machine.muted.store(true, Ordering::SeqCst);
-    // A service may delete its machine from inside `shut_down`. In that case, let the shutdown in progress continue unchanged.
+    // A service may delete its machine from inside `shut_down`. In that case, let the shutdown in progress
+    // continue unchanged.
     if !machine.shuts_down.load(Ordering::SeqCst) {
         machine.keep_process();
         machine.with(Replica::begin_unload);
@@ -220,11 +228,12 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     if handle.is_null() {
         return Ok(());
     }
-    // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
+    // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already
+    // released.
     let machine = &unsafe { crate::guard::handle(handle) }?.machine;
     if is_exiting() {
-        // The process is exiting, so this call comes from a destructor of the application. Only disable the callbacks, because the exit
-        // releases all resources anyway.
+        // The process is exiting, so this call comes from a destructor of the application. Only disable the
+        // callbacks, because the exit releases all resources anyway.
         machine.muted.store(true, Ordering::SeqCst);
         return Ok(());
     }
@@ -233,7 +242,8 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     if machine.life() == Life::Idle {
         crate::domains::forget(handle);
         dead(handle);
-        // SAFETY: the handle was made by `Box::into_raw` in `rsl_machine_create`, and is released once, as the caller promises.
+        // SAFETY: the handle was made by `Box::into_raw` in `rsl_machine_create`, and is released once, as
+        // the caller promises.
         drop(unsafe { Box::from_raw(handle) });
     }
     Ok(())

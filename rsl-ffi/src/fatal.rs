@@ -12,16 +12,16 @@ use crate::process::exit_policy;
 use crate::standard::output_line;
 use crate::types::{RSL_EXIT_REASON_FATAL, RSL_EXIT_REASON_SHUTDOWN};
 
-/// Whether the application has minidumps turned on. If so, a failed assertion exits with code 1. Otherwise the process aborts, so that the
-/// system can write a dump.
+/// Whether the application has minidumps turned on. If so, a failed assertion exits with code 1. Otherwise
+/// the process aborts, so that the system can write a dump.
 pub(crate) static MINIDUMPS: AtomicBool = AtomicBool::new(true);
 
 /// The thread that ends the process.
 static ENDING: Mutex<Option<ThreadId>> = Mutex::new(None);
 
-/// Ends the process. It writes a log entry, notifies the application, prints a line on standard output, calls the exit policy, and exits
-/// with code 1. If the application has turned minidumps off, it aborts instead, so that the system can write a dump. A second thread that
-/// comes here waits for the first.
+/// Ends the process. It writes a log entry, notifies the application, prints a line on standard output, calls
+/// the exit policy, and exits with code 1. If the application has turned minidumps off, it aborts instead, so
+/// that the system can write a dump. A second thread that comes here waits for the first.
 pub(crate) fn fatal(what: &str) -> ! {
     let me = thread::current().id();
     let other = {
@@ -56,12 +56,14 @@ fn fail_fast(_: &str) -> ! {
     std::process::abort();
 }
 
-/// Ends the process so that Windows Error Reporting sees it: raises exception 1653, with the text as its parameter [API-116].
+/// Ends the process so that Windows Error Reporting sees it: raises exception 1653, with the text as its
+/// parameter [API-116].
 #[cfg(windows)]
 fn fail_fast(what: &str) -> ! {
     use windows_sys::Win32::Foundation::ERROR_FAIL_FAST_EXCEPTION;
     use windows_sys::Win32::System::Diagnostics::Debug::{EXCEPTION_RECORD, RaiseFailFastException};
-    /// A flag for `RaiseFailFastException`, which makes Windows use the caller's address as the exception address.
+    /// A flag for `RaiseFailFastException`, which makes Windows use the caller's address as the exception
+    /// address.
     const FAIL_FAST_GENERATE_EXCEPTION_ADDRESS: u32 = 1;
     let what = c_text(what);
     let mut record = EXCEPTION_RECORD {
@@ -77,7 +79,8 @@ fn fail_fast(what: &str) -> ! {
     std::process::abort();
 }
 
-/// Whether the process is exiting. The application's destructors then run while other machines are still running.
+/// Whether the process is exiting. The application's destructors then run while other machines are still
+/// running.
 static EXITING: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn is_exiting() -> bool {

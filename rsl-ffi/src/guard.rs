@@ -1,4 +1,5 @@
-//! Defines the macro that guards every exported function. Also tracks each thread's last error, and which handles are alive.
+//! Defines the macro that guards every exported function. Also tracks each thread's last error, and which
+//! handles are alive.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -43,24 +44,28 @@ thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Returns the error message of the last call on this thread that returned a negative code or `RSL_INVALID_PARAMETER`.
+/// Returns the error message of the last call on this thread that returned a negative code or
+/// `RSL_INVALID_PARAMETER`.
 pub(crate) fn last_error() -> String {
     LAST_ERROR.try_with(|text| text.borrow().clone()).unwrap_or_default()
 }
 
-/// Wraps the body of an exported function. The macro converts the pointer arguments with this module's functions, and catches panics. For
-/// example: `guard!(status, [machine = handle(machine), text = text(path)] { ... })`.
+/// Wraps the body of an exported function. The macro converts the pointer arguments with this module's
+/// functions, and catches panics. For example:
+/// `guard!(status, [machine = handle(machine), text = text(path)] { ... })`.
 ///
-/// With `status` as the first argument, the body returns `Result<(), Fail>`, and a panic ends the process. With `caught`, a panic becomes
-/// an error instead. Any other first argument is the value to return on failure, and the body then returns `Result<T, Fail>`.
+/// With `status` as the first argument, the body returns `Result<(), Fail>`, and a panic ends the process.
+/// With `caught`, a panic becomes an error instead. Any other first argument is the value to return on
+/// failure, and the body then returns `Result<T, Fail>`.
 macro_rules! guard {
     (status, $($rest:tt)*) => { guard!(@with status, $($rest)*) };
     (caught, $($rest:tt)*) => { guard!(@with caught, $($rest)*) };
     (@with $run:ident, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
         $crate::guard::$run(|| {
             $(
-                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid during the call, as the
-                // function's documentation and the crate's rules require. The conversion checks for NULL.
+                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid
+                // during the call, as the function's documentation and the crate's rules require. The
+                // conversion checks for NULL.
                 let $name = unsafe { $crate::guard::$how($($argument),*) }
                     .map_err(|fail| fail.about(stringify!($name)))?;
             )*
@@ -70,8 +75,8 @@ macro_rules! guard {
     ($otherwise:expr, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
         $crate::guard::value($otherwise, || {
             $(
-                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid during the call. The conversion
-                // checks for NULL.
+                // SAFETY: the caller of the exported function guarantees that each pointer is NULL or valid
+                // during the call. The conversion checks for NULL.
                 let $name = unsafe { $crate::guard::$how($($argument),*) }
                     .map_err(|fail| fail.about(stringify!($name)))?;
             )*
@@ -93,8 +98,8 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            // Record the error text for negative codes, and also for two positive codes. The caller has no other way to find out why a
-            // start has failed or why a read is stale.
+            // Record the error text for negative codes, and also for two positive codes. The caller has no
+            // other way to find out why a start has failed or why a read is stale.
             if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
                 remember(fail);
             }
@@ -103,13 +108,15 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     }
 }
 
-/// Runs the body of an exported function as [`status`] does, but turns a panic into an error instead of ending the process.
+/// Runs the body of an exported function as [`status`] does, but turns a panic into an error instead of
+/// ending the process.
 pub(crate) fn caught(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     let failed = |payload: Box<dyn Any + Send>| Err(Fail::new(crate::RSL_E_FAILED, panic_text(&*payload)));
     status(|| catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(failed))
 }
 
-/// Runs the body of an exported function that returns a value instead of a status. Returns `otherwise` if the body fails.
+/// Runs the body of an exported function that returns a value instead of a status. Returns `otherwise` if the
+/// body fails.
 pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> T {
     no_panic(body).unwrap_or_else(|fail| {
         remember(fail);
@@ -118,7 +125,8 @@ pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> 
 }
 
 fn remember(fail: Fail) {
-    // `LAST_ERROR` may already be destroyed, if the application calls the library from a destructor during thread or process exit.
+    // `LAST_ERROR` may already be destroyed, if the application calls the library from a destructor during
+    // thread or process exit.
     let _ = LAST_ERROR.try_with(|text| *text.borrow_mut() = fail.text);
 }
 
@@ -134,8 +142,8 @@ pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> String {
     text.unwrap_or("(no text)").to_owned()
 }
 
-/// While this guard exists, the thread is marked as being inside a process-wide callback: the log, notify or exit-policy callback. Any
-/// thread of any machine may run such a callback [CABI-20].
+/// While this guard exists, the thread is marked as being inside a process-wide callback: the log, notify or
+/// exit-policy callback. Any thread of any machine may run such a callback [CABI-20].
 pub(crate) struct Inside(());
 
 impl Inside {
@@ -151,7 +159,8 @@ impl Drop for Inside {
     }
 }
 
-/// Whether the calling thread is inside a process-wide callback: for a log entry, a notification or the exit policy.
+/// Whether the calling thread is inside a process-wide callback: for a log entry, a notification or the exit
+/// policy.
 pub(crate) fn inside_process_callback() -> bool {
     DEPTH.with(Cell::get) > 0
 }
@@ -161,8 +170,8 @@ pub(crate) fn outside_process_callback(what: &str) -> Result<(), Fail> {
     if inside_process_callback() { Err(reentrant(what)) } else { Ok(()) }
 }
 
-/// Logs and returns `RSL_E_REENTRANT`. This error means that a callback has called a function that would wait for the same callback, and so
-/// deadlock.
+/// Logs and returns `RSL_E_REENTRANT`. This error means that a callback has called a function that would wait
+/// for the same callback, and so deadlock.
 pub(crate) fn reentrant(what: &str) -> Fail {
     tracing::error!("{what} must not be called from this callback");
     Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from this callback"))
@@ -186,7 +195,8 @@ pub(crate) unsafe fn borrow_mut<'a, T>(pointer: *mut T) -> Result<&'a mut T, Fai
     unsafe { pointer.as_mut() }.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// Borrows a handle, and fails for NULL. In debug builds, a handle that was already released ends the process [CABI-16].
+/// Borrows a handle, and fails for NULL. In debug builds, a handle that was already released ends the
+/// process [CABI-16].
 ///
 /// # Safety
 /// `pointer` is NULL or a handle that lives during `'a`.
@@ -215,7 +225,8 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Fail> {
     unsafe { text_or_null(pointer) }?.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// Reads a C string, or returns `None` for NULL. Invalid UTF-8 is replaced with U+FFFD, so the caller must validate the text itself.
+/// Reads a C string, or returns `None` for NULL. Invalid UTF-8 is replaced with U+FFFD, so the caller must
+/// validate the text itself.
 ///
 /// # Safety
 /// As [`text`].
@@ -263,15 +274,16 @@ pub(crate) unsafe fn items<'a, T>(pointer: *const T, len: usize) -> Result<&'a [
     if len.checked_mul(size_of::<T>()).is_none_or(|bytes| isize::try_from(bytes).is_err()) {
         return Err(Fail::argument("is longer than memory"));
     }
-    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller guarantees valid memory.
+    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller
+    // guarantees valid memory.
     Ok(unsafe { std::slice::from_raw_parts(pointer, len) })
 }
 
 /// Borrows a buffer to fill. NULL is an error unless `len` is 0.
 ///
 /// # Safety
-/// `pointer` is NULL or valid for writing `len` items during `'a`, and nothing else uses them meanwhile. The items are already valid values
-/// of `T`, or every bit pattern is a valid `T`.
+/// `pointer` is NULL or valid for writing `len` items during `'a`, and nothing else uses them meanwhile. The
+/// items are already valid values of `T`, or every bit pattern is a valid `T`.
 pub(crate) unsafe fn buffer<'a, T>(pointer: *mut T, len: usize) -> Result<&'a mut [T], Fail> {
     if len == 0 {
         return Ok(&mut []);
@@ -282,7 +294,8 @@ pub(crate) unsafe fn buffer<'a, T>(pointer: *mut T, len: usize) -> Result<&'a mu
     if len.checked_mul(size_of::<T>()).is_none_or(|bytes| isize::try_from(bytes).is_err()) {
         return Err(Fail::argument("is longer than memory"));
     }
-    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller guarantees valid memory.
+    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller
+    // guarantees valid memory.
     Ok(unsafe { std::slice::from_raw_parts_mut(pointer, len) })
 }
 

@@ -1,5 +1,6 @@
-//! Texts that stay valid after the callback that receives them has returned. In the legacy library, the file, function and title of a log
-//! entry or notification are string literals, so services keep the pointers for later use.
+//! Texts that stay valid after the callback that receives them has returned. In the legacy library, the file,
+//! function and title of a log entry or notification are string literals, so services keep the pointers for
+//! later use.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +11,11 @@ use parking_lot::Mutex;
 use crate::fatal::c_text;
 use crate::log::Entry;
 
-/// How many bytes of distinct log entry titles are kept for one line of source code. Most lines always log the same title, but some put
-/// values into the title.
+/// How many bytes of distinct log entry titles are kept for one line of source code. Most lines always log
+/// the same title, but some put values into the title.
 const BYTES_PER_LINE: usize = 64 << 10;
-/// The placeholder title for a diagnostic log entry whose source line has used up its memory for titles (`BYTES_PER_LINE`).
+/// The placeholder title for a diagnostic log entry whose source line has used up its memory for titles
+/// (`BYTES_PER_LINE`).
 const SUBSTITUTE: &CStr = c"see the text of this entry";
 
 static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());
@@ -52,14 +54,15 @@ impl Texts {
     }
 }
 
-/// A copy of `text` that is valid as long as the process lives. The copy is never freed, so the text must come from a
-/// fixed set, such as the names of source files.
+/// A copy of `text` that is valid as long as the process lives. The copy is never freed, so the text must
+/// come from a fixed set, such as the names of source files.
 pub(crate) fn lasting(text: &str) -> &'static CStr {
     TEXTS.lock().keep(&c_text(text))
 }
 
-/// Returns the entry's title as a static string, together with the entry's text. If one source line has produced too many distinct titles,
-/// a placeholder title is returned, and the real title is moved into the text [API-113].
+/// Returns the entry's title as a static string, together with the entry's text. If one source line has
+/// produced too many distinct titles, a placeholder title is returned, and the real title is moved into the
+/// text [API-113].
 pub(crate) fn title_and_text(entry: &Entry) -> (&'static CStr, Cow<'_, str>) {
     TEXTS.lock().title_and_text(entry)
 }

@@ -25,12 +25,16 @@
 //! | `standard.rs` | lines on standard output and standard error |
 //!
 //! Rules that hold for every function, unless its comment says otherwise:
-//! - A NULL or malformed argument gives a negative code and changes nothing. Out-parameters are written on success only.
+//! - A NULL or malformed argument gives a negative code and changes nothing. Out-parameters are written on
+//!   success only.
 //! - Input is borrowed for the call and copied. The arguments of a callback are valid until it returns.
-//! - Every function may be called from any thread and from callbacks, and waits for no callback. Creating, initializing, replaying and
-//!   destroying one machine must not overlap. No panic leaves the library: it ends the process as `rsl_fatal` does.
-//! - A status is 0, a positive legacy code, or a negative code with a text; RSL_E_STATE on a machine that is not initialised.
-//! - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
+//! - Every function may be called from any thread and from callbacks, and waits for no callback. Creating,
+//!   initializing, replaying and destroying one machine must not overlap. No panic leaves the library: it
+//!   ends the process as `rsl_fatal` does.
+//! - A status is 0, a positive legacy code, or a negative code with a text; RSL_E_STATE on a machine that is
+//!   not initialised.
+//! - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may
+//!   have any encoding.
 
 // The Rust types have the same names as in the C header.
 #![expect(non_camel_case_types, reason = "the names of the C header are the names of the types")]

@@ -30,11 +30,13 @@ use crate::types::{
 };
 use std::sync::atomic::Ordering;
 
-/// Creates a machine, without starting it. The `callbacks` struct is copied, and `ctx` is passed to every callback. Release the machine
-/// with rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
+/// Creates a machine, without starting it. The `callbacks` struct is copied, and `ctx` is passed to every
+/// callback. Release the machine with rsl_machine_destroy. The create, initialize and destroy functions of
+/// one machine must not run at the same time.
 ///
 /// # Safety
-/// `callbacks` follows the pointer rules of this library, and its functions are callable from any thread; `out` can be written.
+/// `callbacks` follows the pointer rules of this library, and its functions are callable from any thread;
+/// `out` can be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_create(
     callbacks: *const rsl_callbacks,
@@ -51,20 +53,22 @@ pub unsafe extern "C" fn rsl_machine_create(
     })
 }
 
-/// Starts the machine: restores its state from the working directory, listens, and joins the set. The call blocks during the whole restore,
-/// and runs the restore's callbacks on this thread. It may also block for minutes if a port is in use.
+/// Starts the machine: restores its state from the working directory, listens, and joins the set. The call
+/// blocks during the whole restore, and runs the restore's callbacks on this thread. It may also block for
+/// minutes if a port is in use.
 ///
-/// If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members is NULL, the machine waits to
-/// be bootstrapped, which needs version 4 or later. self is this node; version is 1..6. spawn creates the threads that run callbacks; NULL
-/// selects native threads with the default stack of the process. After a failure everything is released and the machine can be initialised
-/// again.
+/// If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members
+/// is NULL, the machine waits to be bootstrapped, which needs version 4 or later. self is this node; version
+/// is 1..6. spawn creates the threads that run callbacks; NULL selects native threads with the default stack
+/// of the process. After a failure everything is released and the machine can be initialised again.
 ///
-/// Errors: RSL_E_STATE when the machine is already running, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after
-/// rsl_cancel_call, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be
-/// used.
+/// Errors: RSL_E_STATE when the machine is already running, RSL_E_REENTRANT inside a callback of this
+/// machine, RSL_E_CALLBACK after rsl_cancel_call, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK,
+/// RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
 ///
 /// # Safety
-/// All pointers follow the rules of this library; the functions of `spawn` are callable from any thread until the machine is destroyed.
+/// All pointers follow the rules of this library; the functions of `spawn` are callable from any thread until
+/// the machine is destroyed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_initialize(
     machine: *mut rsl_machine,
@@ -93,8 +97,8 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
         let checked = cancellable(|| convert::config(&config, directory).map_err(|error| {
-            // If the member list is invalid too, report that instead of the configuration error, because the legacy library checks the
-            // members first.
+            // If the member list is invalid too, report that instead of the configuration error, because the
+            // legacy library checks the members first.
             let error = match &members {
                 Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
                 None if !version.has_string_ids() => StartError::NeedsMembers(version),
@@ -160,8 +164,8 @@ fn failed(error: &StartError, title: &str) -> Fail {
     Fail::new(code, format!("{title}: {error}"))
 }
 
-/// A guard that is held while a machine starts or replays. Dropping the guard makes the machine idle again, unless the start has
-/// succeeded.
+/// A guard that is held while a machine starts or replays. Dropping the guard makes the machine idle again,
+/// unless the start has succeeded.
 struct Starting<'a>(&'a Machine);
 
 impl Starting<'_> {
@@ -197,7 +201,8 @@ fn start(
 ) -> Result<(), Fail> {
     let machine = &Arc::clone(&handle.machine);
     let _starting = Starting::begin(machine, "initialize")?;
-    // If the application has asked for TLS with invalid settings, refuse to start rather than use unencrypted connections [DEC-7].
+    // If the application has asked for TLS with invalid settings, refuse to start rather than use unencrypted
+    // connections [DEC-7].
     if Tls::process().is_refusing() {
         let reason =
             "TLS was asked for, but its settings are not valid; the replica does not start without it";
@@ -218,13 +223,14 @@ fn start(
     started.inspect_err(|_| machine.replica.store(None))
 }
 
-/// Executes the decrees that a directory's logs show to be committed, up to decree `max_seq`. The replay opens no port, starts no thread
-/// and writes nothing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
-/// rsl_machine_current_sequence and rsl_machine_get_configuration report afterwards where the replay ended. The machine is not running
-/// after a replay. With max_seq 0 nothing is done.
+/// Executes the decrees that a directory's logs show to be committed, up to decree `max_seq`. The replay
+/// opens no port, starts no thread and writes nothing. Its callbacks run on this thread: load_state,
+/// execution without cookies, notify_configuration_changed. rsl_machine_current_sequence and
+/// rsl_machine_get_configuration report afterwards where the replay ended. The machine is not running after a
+/// replay. With max_seq 0 nothing is done.
 ///
-/// Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow a
-/// replay.
+/// Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when
+/// the files do not allow a replay.
 ///
 /// # Safety
 /// `machine` is a handle; `directory` is a string.
@@ -241,11 +247,12 @@ pub unsafe extern "C" fn rsl_machine_replay(
     })
 }
 
-/// Replays the log as `rsl_machine_replay` does, and then saves the state in the directory `checkpoint_dir`. The checkpoint is labelled
-/// with the decree `checkpoint_seq`, regardless of which decree the state has actually reached.
+/// Replays the log as `rsl_machine_replay` does, and then saves the state in the directory `checkpoint_dir`.
+/// The checkpoint is labelled with the decree `checkpoint_seq`, regardless of which decree the state has
+/// actually reached.
 ///
-/// Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when the checkpoint cannot be
-/// written.
+/// Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when
+/// the checkpoint cannot be written.
 ///
 /// # Safety
 /// As rsl_machine_replay; `checkpoint_dir` is a string.
@@ -272,8 +279,8 @@ fn replay(
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    // If the replay fails, the machine keeps the replica that its `attach` method has stored, so that the caller can query how far the
-    // replay got.
+    // If the replay fails, the machine keeps the replica that its `attach` method has stored, so that the
+    // caller can query how far the replay got.
     let replayed = cancellable(|| Ok(run(&application)))?;
     replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");
@@ -287,8 +294,8 @@ fn replay(
     })
 }
 
-/// Returns 1 from the end of a successful rsl_machine_initialize until the machine has stopped. Returns 0 otherwise, and also while the
-/// library is ending the process.
+/// Returns 1 from the end of a successful rsl_machine_initialize until the machine has stopped. Returns 0
+/// otherwise, and also while the library is ending the process.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -298,10 +305,11 @@ pub unsafe extern "C" fn rsl_machine_is_running(machine: *const rsl_machine) -> 
     })
 }
 
-/// Adopts the initial member set, sends it to the members, and waits until a primary is elected. The timeout is timeout_sec, but at least
-/// one second. The machine keeps the member set even after a timeout.
+/// Adopts the initial member set, sends it to the members, and waits until a primary is elected. The timeout
+/// is timeout_sec, but at least one second. The machine keeps the member set even after a timeout.
 ///
-/// Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
+/// Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE,
+/// RSL_E_REENTRANT.
 ///
 /// # Safety
 /// `machine` is a handle; `members` follows the pointer rules of this library.
@@ -320,8 +328,8 @@ pub unsafe extern "C" fn rsl_machine_bootstrap(
     })
 }
 
-/// Pauses the machine, and waits until it handles no more messages and timers; execution and fast reads continue. This is for tests. It has
-/// no effect if the machine is already paused.
+/// Pauses the machine, and waits until it handles no more messages and timers; execution and fast reads
+/// continue. This is for tests. It has no effect if the machine is already paused.
 ///
 /// # Safety
 /// `machine` is a handle.

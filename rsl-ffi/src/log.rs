@@ -1,4 +1,5 @@
-//! Sends the library's log entries to the application, to files or to standard error, and delivers notifications.
+//! Sends the library's log entries to the application, to files or to standard error, and delivers
+//! notifications.
 
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_void};
@@ -68,8 +69,8 @@ enum Sink {
     Nowhere,
     /// Entries go to the application's callback instead of log files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// Entries are written to files. The `i32` is the minimum level for entries whose `log_id` is `LOG_RSL`. For all other entries, the
-    /// minimum is `LEVEL_STATUS` [API-111].
+    /// Entries are written to files. The `i32` is the minimum level for entries whose `log_id` is `LOG_RSL`.
+    /// For all other entries, the minimum is `LEVEL_STATUS` [API-111].
     Files(LogThread<Line>, i32),
 }
 
@@ -82,14 +83,14 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
-/// Each call of the log callback holds this lock for reading. The lock is separate from `SINK`, because the callback may itself
-/// replace the sink.
+/// Each call of the log callback holds this lock for reading. The lock is separate from `SINK`, because the
+/// callback may itself replace the sink.
 static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// Whether the current sink is `Sink::Nowhere`, which discards all entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
-/// Whether the process has used any interface other than `Replicated`. While this is false, the process-wide diagnostic log receives only
-/// those warnings that go to no replica's own log.
+/// Whether the process has used any interface other than `Replicated`. While this is false, the process-wide
+/// diagnostic log receives only those warnings that go to no replica's own log.
 static HAS_USERS: AtomicBool = AtomicBool::new(false);
 /// Whether warnings, errors and alerts also go to the application's notify function [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
@@ -98,7 +99,8 @@ thread_local! {
     static LOGGING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Routes the library's `tracing` events to this module, and enables the process-wide log, which machines and the offline tools use.
+/// Routes the library's `tracing` events to this module, and enables the process-wide log, which machines and
+/// the offline tools use.
 pub(crate) fn connect() {
     if !HAS_USERS.swap(true, Ordering::Relaxed) {
         tracing::callsite::rebuild_interest_cache();
@@ -110,13 +112,14 @@ pub(crate) fn connect() {
 pub(crate) fn subscribe() {
     static CONNECTED: Once = Once::new();
     CONNECTED.call_once(|| {
-        // A Rust program that links this crate may already have set a subscriber. The call then fails, and that subscriber stays.
+        // A Rust program that links this crate may already have set a subscriber. The call then fails, and
+        // that subscriber stays.
         let _ = tracing::subscriber::set_global_default(Entries);
     });
 }
 
-/// Installs the notify function and the destination of the diagnostic log. The notify function is installed first, so that it works even if
-/// the log files cannot be opened [API-10] [HARD-501].
+/// Installs the notify function and the destination of the diagnostic log. The notify function is installed
+/// first, so that it works even if the log files cannot be opened [API-10] [HARD-501].
 pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(), Fail> {
     connect();
     *NOTIFY.write() = (params.notify, Context(params.notify_ctx));
@@ -169,8 +172,8 @@ fn replace(sink: Sink) {
                 thread.join(END);
             }
         }
-        // The application may free the callback's context after this call. So wait for running log callbacks, unless this thread
-        // is inside one.
+        // The application may free the callback's context after this call. So wait for running log callbacks,
+        // unless this thread is inside one.
         Sink::Callback(..) if !LOGGING.get() => drop(IN_CALLBACK.write()),
         Sink::Nowhere | Sink::Callback(..) => {}
     }
@@ -201,7 +204,8 @@ pub(crate) fn notify_warnings(yes: bool) {
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// Calls the application's notify function, if there is one. `texts` builds the title and the message, and is called only in that case.
+/// Calls the application's notify function, if there is one. `texts` builds the title and the message, and is
+/// called only in that case.
 fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, Option<CString>)) {
     let (_notifying, of_thread) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
@@ -209,13 +213,15 @@ fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, 
         let (title, message) = texts();
         let message = message.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
         let _inside = Inside::enter();
-        // SAFETY: `rsl_init` requires a function that is callable from any thread. The texts live until the function returns.
+        // SAFETY: `rsl_init` requires a function that is callable from any thread. The texts live until the
+        // function returns.
         unsafe { notify(context.0, level, log_id, title.as_ptr(), message) };
     }
 }
 
 fn deliver(entry: &Entry) {
-    // An entry that arises while the application handles another entry is dropped, to avoid endless recursion.
+    // An entry that arises while the application handles another entry is dropped, to avoid endless
+    // recursion.
     if LOGGING.replace(true) {
         return;
     }
@@ -258,7 +264,8 @@ fn to_sink(entry: &Entry) {
         Sink::Files(files, least) => {
             let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
             if entry.level >= from {
-                // The process may end right after it logs an error, so the caller waits until such an entry is in the file.
+                // The process may end right after it logs an error, so the caller waits until such an entry
+                // is in the file.
                 let patience = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
                 files.write(Line::of(entry), patience);
             }
@@ -281,8 +288,8 @@ fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
         text: text.as_ptr(),
     };
     let _inside = Inside::enter();
-    // SAFETY: `rsl_init` requires a function that is callable from any thread. `record` and its strings stay valid until the function
-    // returns.
+    // SAFETY: `rsl_init` requires a function that is callable from any thread. `record` and its strings stay
+    // valid until the function returns.
     unsafe { log(context.0, &raw const record) };
 }
 
@@ -301,16 +308,16 @@ const fn level_name(level: i32) -> &'static str {
 /// The `tracing` subscriber that receives the library's events.
 struct Entries;
 
-/// The `tracing` target of the span that names a replica. The span's id encodes the replica's address, so no table of spans is
-/// needed.
+/// The `tracing` target of the span that names a replica. The span's id encodes the replica's address, so no
+/// table of spans is needed.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
-/// If this bit is set in a span id, the id holds the number of a replica's diagnostic log. If it is clear, the id holds the replica's
-/// address.
+/// If this bit is set in a span id, the id holds the number of a replica's diagnostic log. If it is clear,
+/// the id holds the replica's address.
 const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {
-    /// The ids of the `tracing` spans that this thread is in, innermost first. Spans can nest, because a callback of one replica may start
-    /// another replica.
+    /// The ids of the `tracing` spans that this thread is in, innermost first. Spans can nest, because a
+    /// callback of one replica may start another replica.
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 
@@ -363,7 +370,8 @@ impl Subscriber for Entries {
         let span = ENTERED.get()[0];
         let has_users = HAS_USERS.load(Ordering::Relaxed);
         let number = u32::try_from(span ^ OWN_LOG).ok();
-        // If the process uses only `Replicated`, entries without a replica go to the oldest replica's log, so that they are not lost.
+        // If the process uses only `Replicated`, entries without a replica go to the oldest replica's log, so
+        // that they are not lost.
         let own_log = (number.is_some() || !has_users).then(|| replica_logs::find(number)).flatten();
         let least =
             own_log.as_ref().map_or(if has_users { Level::DEBUG } else { Level::WARN }, |log| log.level());
@@ -498,7 +506,8 @@ mod tests {
     }
 
     /// [API-113] [API-114] [CABI-28] [CABI-29] [CABI-38] [API-12] [HARD-501] [HARD-502] [API-6] [API-111] One
-    /// process-wide setting, so one test: callback, nowhere, again a callback, off, and files with what they take.
+    /// process-wide setting, so one test: callback, nowhere, again a callback, off, and files with what they
+    /// take.
     #[test]
     fn entries_reach_the_application() {
         install(&params(Some(on_log)), None).unwrap();

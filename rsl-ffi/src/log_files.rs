@@ -1,5 +1,5 @@
-//! Writes the diagnostic log to files, as the legacy library does. The files are named `Logs/rsl_<program>_<n>.log`, and hold 10 MiB each.
-//! The newest ten are kept [API-109] [API-110].
+//! Writes the diagnostic log to files, as the legacy library does. The files are named
+//! `Logs/rsl_<program>_<n>.log`, and hold 10 MiB each. The newest ten are kept [API-109] [API-110].
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -44,8 +44,8 @@ pub(crate) struct LogFiles {
 }
 
 impl LogFiles {
-    /// Opens the newest log file for appending, or starts a new file if that one is full. A full disk is not an error: the file is created
-    /// once there is space again.
+    /// Opens the newest log file for appending, or starts a new file if that one is full. A full disk is not
+    /// an error: the file is created once there is space again.
     pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<LogFiles> {
         let directory = path.as_ref().join("Logs");
         unless_full(fs::create_dir_all(&directory))?;
@@ -97,7 +97,8 @@ impl LogFiles {
         }
     }
 
-    /// Appends an entry to the buffer, and flushes the buffer if that is due. A buffered entry does not count as lost if the flush fails.
+    /// Appends an entry to the buffer, and flushes the buffer if that is due. A buffered entry does not count
+    /// as lost if the flush fails.
     fn append(&mut self, line: &Line) -> io::Result<()> {
         let file = self.file.as_mut().ok_or(io::ErrorKind::StorageFull)?;
         if self.lost > 0 {
@@ -115,8 +116,8 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Writes the buffer to the file. Bytes that cannot be written stay in the buffer. While the buffer is full, new lines are
-    /// lost.
+    /// Writes the buffer to the file. Bytes that cannot be written stay in the buffer. While the buffer is
+    /// full, new lines are lost.
     pub(crate) fn flush(&mut self) {
         self.flushed = Instant::now();
         if let Some(file) = &mut self.file {
@@ -184,8 +185,8 @@ fn append_to(path: &Path) -> io::Result<(BufWriter<File>, u64)> {
     Ok((BufWriter::with_capacity(2 * MAX_ENTRY, file), size))
 }
 
-/// The numbers of the log files in `directory`, in ascending order. The number is the part of the name between the
-/// prefix and the suffix [HARD-579].
+/// The numbers of the log files in `directory`, in ascending order. The number is the part of the name
+/// between the prefix and the suffix [HARD-579].
 fn numbers(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -301,8 +302,8 @@ mod tests {
         );
     }
 
-    /// [API-109] [HARD-579] Files go on where they ended, roll at 10 MiB, and ten are kept; digits in the program's name do
-    /// not count.
+    /// [API-109] [HARD-579] Files go on where they ended, roll at 10 MiB, and ten are kept; digits in the
+    /// program's name do not count.
     #[test]
     fn files_roll_and_old_ones_go() {
         let dir = tempfile::tempdir().unwrap();
@@ -339,7 +340,8 @@ mod tests {
         assert_eq!(LogFiles::open(dir.path()).unwrap().number, 2);
     }
 
-    /// [HARD-581] While the disk is full, entries are lost and counted; nothing ends, and the next file says so.
+    /// [HARD-581] While the disk is full, entries are lost and counted; nothing ends, and the next file says
+    /// so.
     #[test]
     #[cfg(target_os = "linux")]
     fn a_full_disk_loses_entries_only() {

@@ -1,4 +1,5 @@
-//! Defines the machine, which runs one replica behind a C handle, and the list of all machines in the process.
+//! Defines the machine, which runs one replica behind a C handle, and the list of all machines in the
+//! process.
 
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,12 +24,15 @@ pub struct rsl_machine {
 #[derive(Clone, Copy)]
 pub(crate) struct Context(pub(crate) *mut c_void);
 
-// SAFETY: the pointer is never dereferenced here; the application promised that its callbacks may run on any thread.
+// SAFETY: the pointer is never dereferenced here; the application promised that its callbacks may run on any
+// thread.
 unsafe impl Send for Context {}
-// SAFETY: the library never dereferences the pointer, and the application guarantees that its callbacks may run on any thread.
+// SAFETY: the library never dereferences the pointer, and the application guarantees that its callbacks may
+// run on any thread.
 unsafe impl Sync for Context {}
 
-/// The state of a machine. It is shared by the machine's handle, the replica's threads and the global list of machines.
+/// The state of a machine. It is shared by the machine's handle, the replica's threads and the global list of
+/// machines.
 pub(crate) struct Machine {
     pub(crate) table: rsl_callbacks,
     pub(crate) ctx: Context,
@@ -36,8 +40,8 @@ pub(crate) struct Machine {
     pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// Whether the machine's settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
-    /// Whether the settings start from the fast defaults. These are the defaults for new services, except any that change a
-    /// callback's contract.
+    /// Whether the settings start from the fast defaults. These are the defaults for new services, except any
+    /// that change a callback's contract.
     pub(crate) has_fast_defaults: AtomicBool,
     /// The function that makes a state on disk durable. `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
@@ -45,7 +49,8 @@ pub(crate) struct Machine {
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
     pub(crate) changed: Condvar,
-    /// The address of the machine's handle. It identifies the machine to the exit policy, which decides whether the process may end.
+    /// The address of the machine's handle. It identifies the machine to the exit policy, which decides
+    /// whether the process may end.
     pub(crate) handle: AtomicUsize,
     /// The application gets no more callbacks until the machine is started again.
     pub(crate) muted: AtomicBool,
@@ -62,7 +67,8 @@ pub(crate) enum Life {
     Starting,
     /// The replica runs.
     Running {
-        /// True if the application creates the callback threads. Unloading the machine then does not end the process [API-55].
+        /// True if the application creates the callback threads. Unloading the machine then does not end the
+        /// process [API-55].
         own_threads: bool,
         /// Whether the caller that stops the machine has asked to keep the process running.
         keep_process: bool,
@@ -109,7 +115,8 @@ impl Machine {
         self.changed.notify_all();
     }
 
-    /// The machine's handle. The pointer is only for passing to the application, and must not be dereferenced.
+    /// The machine's handle. The pointer is only for passing to the application, and must not be
+    /// dereferenced.
     pub(crate) fn handle(&self) -> *mut rsl_machine {
         std::ptr::without_provenance_mut(self.handle.load(Ordering::Relaxed))
     }
@@ -122,8 +129,8 @@ impl Machine {
         self.muted.load(Ordering::SeqCst)
     }
 
-    /// Whether this thread is inside a callback. If so, the thread must not wait for the machine to stop, because stopping may
-    /// wait for this thread.
+    /// Whether this thread is inside a callback. If so, the thread must not wait for the machine to stop,
+    /// because stopping may wait for this thread.
     pub(crate) fn is_inside_callback(&self) -> bool {
         inside_process_callback() || self.with(Replica::is_inside_callback) == Some(true)
     }

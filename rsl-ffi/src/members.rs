@@ -38,7 +38,8 @@ pub unsafe extern "C" fn rsl_member_set_count(set: *const rsl_member_set) -> usi
     guard!(0, [set = handle(set.cast::<MemberList>())] { Ok(set.nodes.len()) })
 }
 
-/// Returns the member at index, or NULL if index is past the end. The pointer is valid as long as the set lives.
+/// Returns the member at index, or NULL if index is past the end. The pointer is valid as long as the set
+/// lives.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -49,8 +50,8 @@ pub unsafe extern "C" fn rsl_member_set_node(set: *const rsl_member_set, index: 
     })
 }
 
-/// Returns the configuration cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may
-/// be NULL.
+/// Returns the configuration cookie and its length, or NULL and 0 if there is none. The pointer is valid as
+/// long as the set lives. len may be NULL.
 ///
 /// # Safety
 /// `set` is NULL or a handle; `len_or_null` can be written unless it is NULL.
@@ -75,7 +76,8 @@ pub unsafe extern "C" fn rsl_member_set_cookie(
 pub unsafe extern "C" fn rsl_member_set_free(set: *mut rsl_member_set) {
     guard!((), [] {
         if !set.is_null() {
-            // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
+            // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was
+            // already released.
             unsafe { crate::guard::handle(set.cast::<MemberList>()) }?;
             dead(set);
             // SAFETY: the handle was made by `into_handle`, and is released once, as the caller promises.

@@ -17,9 +17,9 @@ pub(crate) fn stop() {
     drop(SERVER.lock().take());
 }
 
-/// Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to fit, and
-/// NUL-terminated. Returns the full length without the NUL, which can grow from call to call. Waits at most a second for machines
-/// that are busy.
+/// Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to
+/// fit, and NUL-terminated. Returns the full length without the NUL, which can grow from call to call. Waits
+/// at most a second for machines that are busy.
 ///
 /// # Safety
 /// `buffer` is NULL or valid for `cap` bytes.
@@ -32,8 +32,9 @@ pub unsafe extern "C" fn rsl_metrics(buffer: *mut c_char, cap: usize) -> usize {
     text.len()
 }
 
-/// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next call; NULL stops the server.
-/// Port 0 chooses a free port, which is written to `port`. There is no authentication.
+/// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next
+/// call; NULL stops the server. Port 0 chooses a free port, which is written to `port`. There is no
+/// authentication.
 ///
 /// Errors: RSL_E_IO when the address cannot be used: nothing is served then.
 ///

@@ -1,5 +1,5 @@
-//! Converts paths from the application. They may contain backslashes on any platform. They must be UTF-8 on Windows, and may have any
-//! encoding elsewhere.
+//! Converts paths from the application. They may contain backslashes on any platform. They must be UTF-8 on
+//! Windows, and may have any encoding elsewhere.
 
 use std::ffi::{CStr, CString, c_char};
 use std::path::{Path, PathBuf};
@@ -39,8 +39,9 @@ pub(crate) unsafe fn path_or_null(pointer: *const c_char) -> Result<Option<PathB
     unsafe { path(pointer) }.map(Some)
 }
 
-/// Converts the path of the working directory. The legacy library uses that path as a `printf` format, so services write `%%` for a percent
-/// sign. An existing directory that really has `%%` in its name is still found [HARD-516].
+/// Converts the path of the working directory. The legacy library uses that path as a `printf` format, so
+/// services write `%%` for a percent sign. An existing directory that really has `%%` in its name is still
+/// found [HARD-516].
 ///
 /// # Safety
 /// As [`string`].
@@ -60,8 +61,9 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
     from_bytes(&formatted)
 }
 
-/// Converts a path, and treats backslashes as separators. If a prefix of the path exists on disk with literal backslashes, that prefix is
-/// kept unchanged. Without this exception, a replica with a backslash in its directory name would start empty in another directory.
+/// Converts a path, and treats backslashes as separators. If a prefix of the path exists on disk with literal
+/// backslashes, that prefix is kept unchanged. Without this exception, a replica with a backslash in its
+/// directory name would start empty in another directory.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
 fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
@@ -84,8 +86,8 @@ fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
     std::str::from_utf8(bytes).map(PathBuf::from).map_err(|_| Fail::argument("is not UTF-8"))
 }
 
-/// Converts a path to a C string. The path is derived from one that the application supplied, so it has the application's encoding and
-/// contains no NUL.
+/// Converts a path to a C string. The path is derived from one that the application supplied, so it has the
+/// application's encoding and contains no NUL.
 pub(crate) fn c_path(path: &Path) -> CString {
     CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default()
 }

@@ -1,8 +1,10 @@
-//! Preserves the `priority` field of a node. The library does not use the value, but returns it to the application [API-17].
+//! Preserves the `priority` field of a node. The library does not use the value, but returns it to the
+//! application [API-17].
 //!
-//! In the legacy library, the priority survives copies in memory, but is not stored in messages or files. `Node` has no such field, so this
-//! module keeps a table keyed by the memory address of the node's host name. This gives the same behaviour: clones of a node share the host
-//! name's buffer, and a decoded node has a new buffer. An entry is removed when its buffer is freed.
+//! In the legacy library, the priority survives copies in memory, but is not stored in messages or files.
+//! `Node` has no such field, so this module keeps a table keyed by the memory address of the node's host
+//! name. This gives the same behaviour: clones of a node share the host name's buffer, and a decoded node has
+//! a new buffer. An entry is removed when its buffer is freed.
 
 use std::collections::BTreeMap;
 

@@ -49,29 +49,33 @@ pub(crate) fn exit_policy() -> ExitPolicy {
 }
 
 impl ExitPolicy {
-    /// Calls the application's `on_exit` callback. A result other than zero means that the application does not want the process to end.
+    /// Calls the application's `on_exit` callback. A result other than zero means that the application does
+    /// not want the process to end.
     pub(crate) fn ask(self, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32 {
         let policy = crate::domains::policy_of(machine).unwrap_or(self).policy;
         let Some((policy, on_exit)) = policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
             return 0;
         };
         let _inside = Inside::enter();
-        // SAFETY: `rsl_set_exit_policy` requires a function that is callable with its context from any thread.
+        // SAFETY: `rsl_set_exit_policy` requires a function that is callable with its context from any
+        // thread.
         let keep = unsafe { on_exit(policy.ctx, machine, reason, exit_code) };
         if reason == RSL_EXIT_REASON_FATAL { 0 } else { keep }
     }
 }
 
-/// Returns the ABI version of the library, as `major << 16 | minor`. A caller should compare it with the version that the caller was
-/// compiled for, and refuse to run if the library's major version differs or its minor version is lower.
+/// Returns the ABI version of the library, as `major << 16 | minor`. A caller should compare it with the
+/// version that the caller was compiled for, and refuse to run if the library's major version differs or its
+/// minor version is lower.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_abi_version() -> u32 {
     RSL_ABI_MAJOR << 16 | RSL_ABI_MINOR
 }
 
-/// Returns the size of a struct, so that callers can test their own definitions. `which` selects the struct: 0 rsl_node, 1 rsl_member_view,
-/// 2 rsl_config, 3 rsl_health, 4 rsl_stats, 5 rsl_callbacks, 6 rsl_spawn, 7 rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10
-/// rsl_engine_status, 11 rsl_log_file. For any other value, the result is 0.
+/// Returns the size of a struct, so that callers can test their own definitions. `which` selects the struct:
+/// 0 rsl_node, 1 rsl_member_view, 2 rsl_config, 3 rsl_health, 4 rsl_stats, 5 rsl_callbacks, 6 rsl_spawn, 7
+/// rsl_log_record, 8 rsl_init_params, 9 rsl_exit_policy, 10 rsl_engine_status, 11 rsl_log_file. For any other
+/// value, the result is 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_struct_size(which: i32) -> u64 {
     let sizes = [
@@ -91,7 +95,8 @@ pub extern "C" fn rsl_struct_size(which: i32) -> u64 {
     usize::try_from(which).ok().and_then(|which| sizes.get(which)).map_or(0, |size| *size as u64)
 }
 
-/// Fills `config` with the legacy defaults, and sets `working_dir` to NULL. The caller must set `struct_size` first.
+/// Fills `config` with the legacy defaults, and sets `working_dir` to NULL. The caller must set `struct_size`
+/// first.
 ///
 /// # Safety
 /// `config` is valid for as many bytes as its `struct_size` says.
@@ -103,14 +108,16 @@ pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_sta
     })
 }
 
-/// Installs logging and notifications. A later call replaces the settings. The call is optional: without it, the diagnostic log goes to
-/// standard error. The library copies the strings in `params`, and keeps the function pointers.
+/// Installs logging and notifications. A later call replaces the settings. The call is optional: without it,
+/// the diagnostic log goes to standard error. The library copies the strings in `params`, and keeps the
+/// function pointers.
 ///
-/// Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
+/// Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still
+/// delivered.
 ///
 /// # Safety
-/// `params` follows the pointer rules of this library; its functions are callable from any thread until the process ends or they are
-/// replaced.
+/// `params` follows the pointer rules of this library; its functions are callable from any thread until the
+/// process ends or they are replaced.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status {
     guard!(status, [params = sized(params)] {
@@ -120,9 +127,10 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
     })
 }
 
-/// Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1) or not (0), regardless of the
-/// log's destination. The entry's fields become the message. The notify function may then run on any thread of the library, and blocks that
-/// thread. The setting applies to the whole process, and may be changed at any time. Since ABI 1.12.
+/// Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1)
+/// or not (0), regardless of the log's destination. The entry's fields become the message. The notify
+/// function may then run on any thread of the library, and blocks that thread. The setting applies to the
+/// whole process, and may be changed at any time. Since ABI 1.12.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_notify_warnings(yes: i32) {
     guard!((), [] {
@@ -131,8 +139,8 @@ pub extern "C" fn rsl_notify_warnings(yes: i32) {
     });
 }
 
-/// Turns the diagnostic log off until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
-/// When called from a log, notify or exit-policy callback, it only logs an error.
+/// Turns the diagnostic log off until the next rsl_init. If all machines have stopped, it also stops all
+/// threads of the library. When called from a log, notify or exit-policy callback, it only logs an error.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_shutdown() {
     guard!((), [] {
@@ -152,10 +160,12 @@ pub extern "C" fn rsl_shutdown() {
     });
 }
 
-/// Sets the exit policy, which is asked before the library ends the process; NULL removes it. The struct is copied.
+/// Sets the exit policy, which is asked before the library ends the process; NULL removes it. The struct is
+/// copied.
 ///
 /// # Safety
-/// `policy_or_null` follows the pointer rules of this library; its function is callable from any thread until it is replaced.
+/// `policy_or_null` follows the pointer rules of this library; its function is callable from any thread until
+/// it is replaced.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_set_exit_policy(policy_or_null: *const rsl_exit_policy) -> rsl_status {
     guard!(status, [policy = sized_or_null(policy_or_null)] {
@@ -164,14 +174,15 @@ pub unsafe extern "C" fn rsl_set_exit_policy(policy_or_null: *const rsl_exit_pol
     })
 }
 
-/// Sets how a failed assertion ends the process. With 1, the default, it exits with code 1. With 0, it aborts, so that the system can write
-/// a dump; on Windows it raises exception 1653.
+/// Sets how a failed assertion ends the process. With 1, the default, it exits with code 1. With 0, it
+/// aborts, so that the system can write a dump; on Windows it raises exception 1653.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_set_minidump_enabled(on: i32) {
     MINIDUMPS.store(on != 0, Ordering::Relaxed);
 }
 
-/// Machines that are initialised from now on listen on all addresses, and connect from any address. This cannot be undone.
+/// Machines that are initialised from now on listen on all addresses, and connect from any address. This
+/// cannot be undone.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_enable_listen_on_all_ips() {
     LISTEN_ON_ALL.store(true, Ordering::Relaxed);
@@ -185,8 +196,8 @@ pub extern "C" fn rsl_tick_count_us() -> u64 {
     u64::try_from((*uptime + at.elapsed()).as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Computes the 64-bit checksum of `data`, with the algorithm that protects messages, log entries and checkpoints. Returns 0 if data is
-/// NULL and len is not 0.
+/// Computes the 64-bit checksum of `data`, with the algorithm that protects messages, log entries and
+/// checkpoints. Returns 0 if data is NULL and len is not 0.
 ///
 /// # Safety
 /// `data` is valid for `len` bytes.
@@ -195,8 +206,9 @@ pub unsafe extern "C" fn rsl_checksum(data: *const c_void, len: usize) -> u64 {
     guard!(0, [data = bytes(data, len)] { Ok(rsl_core::checksum(data)) })
 }
 
-/// Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a message too, since ABI
-/// 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length without the NUL.
+/// Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a
+/// message too, since ABI 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length
+/// without the NUL.
 ///
 /// # Safety
 /// `buffer` is NULL or valid for `cap` bytes.
@@ -224,9 +236,9 @@ pub(crate) fn copy_text(text: &str, buffer: *mut c_char, cap: usize) {
     });
 }
 
-/// Ends the process in the same way as a failed assertion of the library. It writes a log entry, sends a notification, prints a line on
-/// standard output, calls the exit policy, and exits with code 1. Use it if the caller cannot continue, for example after a callback has
-/// caught an exception. It does not return.
+/// Ends the process in the same way as a failed assertion of the library. It writes a log entry, sends a
+/// notification, prints a line on standard output, calls the exit policy, and exits with code 1. Use it if
+/// the caller cannot continue, for example after a callback has caught an exception. It does not return.
 ///
 /// # Safety
 /// `what` is a string.
@@ -236,7 +248,8 @@ pub unsafe extern "C" fn rsl_fatal(what: *const c_char) {
     fatal(text.as_deref().unwrap_or("rsl_fatal"));
 }
 
-/// Lets a language binding write an entry to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
+/// Lets a language binding write an entry to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are
+/// taken as Error.
 ///
 /// # Safety
 /// `title` is a string.
@@ -253,8 +266,8 @@ pub unsafe extern "C" fn rsl_log(level: i32, title: *const c_char) -> rsl_status
     })
 }
 
-/// Runs the built-in resolver, which looks up the node's host name unless the node already has an address. Returns RSL_E_NOT_FOUND if no
-/// address is found, or if the node has no port.
+/// Runs the built-in resolver, which looks up the node's host name unless the node already has an address.
+/// Returns RSL_E_NOT_FOUND if no address is found, or if the node has no port.
 ///
 /// # Safety
 /// `node` can be read and written.
@@ -271,12 +284,13 @@ pub unsafe extern "C" fn rsl_resolve_node(node: *mut rsl_node) -> rsl_status {
     })
 }
 
-/// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
-/// thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the first of these certificates that is available locally with its
-/// private key. Passing NULL for both thumbprints turns TLS off, unless accepted certificate subjects are configured.
+/// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose
+/// certificate has one of the two thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the
+/// first of these certificates that is available locally with its private key. Passing NULL for both
+/// thumbprints turns TLS off, unless accepted certificate subjects are configured.
 ///
-/// RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay in force; if there are none,
-/// every connection is refused and no machine starts until a call succeeds.
+/// RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay
+/// in force; if there are none, every connection is refused and no machine starts until a call succeeds.
 ///
 /// # Safety
 /// The strings are NULL or end with a NUL.
@@ -287,7 +301,8 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     validate_chain: i32,
     check_revocation: i32,
 ) -> rsl_status {
-    // Pass invalid UTF-8 on as a malformed thumbprint. Rejecting the argument here could leave the connections unencrypted.
+    // Pass invalid UTF-8 on as a malformed thumbprint. Rejecting the argument here could leave the
+    // connections unencrypted.
     guard!(status, [a = any_text_or_null(a_or_null), b = any_text_or_null(b_or_null)] {
         // Treat an empty string, such as a blank entry in a configuration file, as no thumbprint [HARD-704].
         let [a, b] = [a.as_deref(), b.as_deref()].map(|text| text.filter(|text| !text.is_empty()));
@@ -295,9 +310,10 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     })
 }
 
-/// Accepts peers by the subject and the issuer of their certificate. For each subject, a `parents` argument lists the thumbprints of the
-/// allowed issuers, separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
-/// rsl_tls_set_thumbprints are accepted too. The result codes are the same as for rsl_tls_set_thumbprints.
+/// Accepts peers by the subject and the issuer of their certificate. For each subject, a `parents` argument
+/// lists the thumbprints of the allowed issuers, separated by semicolons. A subject without such a list is
+/// rejected. If consider_whitelist is set, peers that match rsl_tls_set_thumbprints are accepted too. The
+/// result codes are the same as for rsl_tls_set_thumbprints.
 ///
 /// # Safety
 /// The strings are NULL or end with a NUL.
@@ -321,14 +337,15 @@ pub unsafe extern "C" fn rsl_tls_set_subjects(
     })
 }
 
-/// Pairs a subject with its list of issuers. A missing list becomes an empty list, which is rejected later. Ignoring the subject instead
-/// could leave TLS off although the service has asked for it.
+/// Pairs a subject with its list of issuers. A missing list becomes an empty list, which is rejected later.
+/// Ignoring the subject instead could leave TLS off although the service has asked for it.
 fn with_issuers<'a>(subject: Option<&'a str>, issuers: Option<&'a str>) -> Option<(&'a str, &'a str)> {
     subject.filter(|subject| !subject.is_empty()).map(|subject| (subject, issuers.unwrap_or_default()))
 }
 
-/// Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment variable RSL_TLS_CERTS, or else
-/// /etc/rsl/certs. Returns `RSL_E_TLS` if TLS is on and the source has no suitable certificate.
+/// Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment
+/// variable RSL_TLS_CERTS, or else /etc/rsl/certs. Returns `RSL_E_TLS` if TLS is on and the source has no
+/// suitable certificate.
 ///
 /// # Safety
 /// `source` is a string.
@@ -340,9 +357,10 @@ pub unsafe extern "C" fn rsl_tls_set_certificate_source(source: *const c_char) -
     })
 }
 
-/// Enables stricter checks of peers, which are off by default. With member_names, a member's certificate must contain the alternative name
-/// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. With end_refused, a change of the TLS settings closes
-/// the connections whose peers are no longer accepted.
+/// Enables stricter checks of peers, which are off by default. With member_names, a member's certificate must
+/// contain the alternative name URI:rsl:member:ID, so that a stolen certificate cannot impersonate another
+/// member. With end_refused, a change of the TLS settings closes the connections whose peers are no longer
+/// accepted.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_tls_set_checks(member_names: i32, end_refused: i32) {
     let tls = Tls::process();

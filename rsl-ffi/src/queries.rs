@@ -12,8 +12,8 @@ use crate::machine::rsl_machine;
 use crate::members::{MemberList, rsl_member_set};
 use crate::types::{rsl_engine_status, rsl_health, rsl_log_file, rsl_node, rsl_stats};
 
-/// Returns the last executed decree, or 0 before initialization. Inside execute_replicated, it returns the decree that is being executed.
-/// It never blocks.
+/// Returns the last executed decree, or 0 before initialization. Inside execute_replicated, it returns the
+/// decree that is being executed. It never blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -27,8 +27,9 @@ pub unsafe extern "C" fn rsl_machine_current_sequence(machine: *const rsl_machin
 /// The length of the id of a set in bytes.
 pub const RSL_SET_ID_SIZE: usize = 16;
 
-/// Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the members have agreed on one. Every
-/// callback may call this function, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
+/// Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the
+/// members have agreed on one. Every callback may call this function, also during the start. Logs and tools
+/// show the bytes in this order, in hexadecimal. Since ABI 1.11.
 ///
 /// # Safety
 /// `machine` is a handle; RSL_SET_ID_SIZE bytes can be written at `set_id`.
@@ -41,7 +42,8 @@ pub unsafe extern "C" fn rsl_machine_get_set_id(machine: *const rsl_machine, set
     })
 }
 
-/// Returns the last decree that this machine knows to be committed, or 0 before initialization. It never blocks.
+/// Returns the last decree that this machine knows to be committed, or 0 before initialization. It never
+/// blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -74,8 +76,8 @@ pub unsafe extern "C" fn rsl_machine_has_pending_execution(machine: *const rsl_m
     })
 }
 
-/// Fills in the node that is probably primary, with its effective learn port. This is only a hint, taken from the newest accepted ballot.
-/// If the primary is unknown, the node has an empty id.
+/// Fills in the node that is probably primary, with its effective learn port. This is only a hint, taken from
+/// the newest accepted ballot. If the primary is unknown, the node has an empty id.
 ///
 /// # Safety
 /// `machine` is a handle; `out` can be written.
@@ -91,8 +93,8 @@ pub unsafe extern "C" fn rsl_machine_current_primary(
     })
 }
 
-/// Returns the members and the number of the last executed configuration. Before bootstrap, the set is empty and the number is 0. Release
-/// the set with rsl_member_set_free.
+/// Returns the members and the number of the last executed configuration. Before bootstrap, the set is empty
+/// and the number is 0. Release the set with rsl_member_set_free.
 ///
 /// # Safety
 /// `machine` is a handle; `out` can be written, `number_or_null` too unless it is NULL.
@@ -114,14 +116,16 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
     })
 }
 
-/// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the primary
-/// itself. Any other machine reports no members. The caller sets `struct_size` in the first element, and that size is used as the distance
-/// between the elements. *count always gets the number of members.
+/// On a primary, fills the array with the health of each member: first the peers in the order of the
+/// configuration, then the primary itself. Any other machine reports no members. The caller sets
+/// `struct_size` in the first element, and that size is used as the distance between the elements. *count
+/// always gets the number of members.
 ///
 /// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
 ///
 /// # Safety
-/// `machine` is a handle; `array` is valid for `cap` elements of `struct_size` bytes each; `count` can be written.
+/// `machine` is a handle; `array` is valid for `cap` elements of `struct_size` bytes each; `count` can be
+/// written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_replicas_health(
     machine: *mut rsl_machine,
@@ -152,7 +156,8 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
 /// Errors: RSL_E_NOT_FOUND when the machine is not primary, or does not know the member.
 ///
 /// # Safety
-/// `machine` is a handle; `member_id` is a string; `out` is valid for as many bytes as its `struct_size` says.
+/// `machine` is a handle; `member_id` is a string; `out` is valid for as many bytes as its `struct_size`
+/// says.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_replica_health(
     machine: *mut rsl_machine,
@@ -188,7 +193,8 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
     })
 }
 
-/// Fills `out` with the state of the consensus protocol at this machine. This function is not part of the legacy API.
+/// Fills `out` with the state of the consensus protocol at this machine. This function is not part of the
+/// legacy API.
 ///
 /// # Safety
 /// `machine` is a handle; `out` is valid for as many bytes as its `struct_size` says.
@@ -203,8 +209,8 @@ pub unsafe extern "C" fn rsl_machine_engine_status(
     })
 }
 
-/// Fills the array with the log files that are still needed for a restart or by a lagging member, oldest first. *count is always set to the
-/// number of files. This function is not part of the legacy API.
+/// Fills the array with the log files that are still needed for a restart or by a lagging member, oldest
+/// first. *count is always set to the number of files. This function is not part of the legacy API.
 ///
 /// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count.
 ///

@@ -1,5 +1,5 @@
-//! The calls that configure a machine before it starts: settings by name, settings from the environment, and whether its state is
-//! on disk.
+//! The calls that configure a machine before it starts: settings by name, settings from the environment, and
+//! whether its state is on disk.
 
 use std::ffi::{c_char, c_void};
 use std::sync::atomic::Ordering;
@@ -12,9 +12,9 @@ use crate::guard::Fail;
 use crate::machine::{Context, Life, Machine, rsl_machine};
 use crate::queries::RSL_SET_ID_SIZE;
 
-/// Changes a setting by name, for example "election_delay" to "3 s". docs/SETTINGS.md lists the names. The value applies to every later
-/// `rsl_machine_initialize` of this machine, and overrides the value in `rsl_config`. An environment variable such as `RSL_ELECTION_DELAY`
-/// overrides both.
+/// Changes a setting by name, for example "election_delay" to "3 s". docs/SETTINGS.md lists the names. The
+/// value applies to every later `rsl_machine_initialize` of this machine, and overrides the value in
+/// `rsl_config`. An environment variable such as `RSL_ELECTION_DELAY` overrides both.
 ///
 /// Errors: RSL_E_CONFIG when no setting has the name, or the value does not suit it.
 ///
@@ -36,13 +36,14 @@ pub unsafe extern "C" fn rsl_machine_set(
     })
 }
 
-/// Makes every later rsl_machine_initialize of this machine use the defaults for new services (see docs/SETTINGS.md). They are overridden
-/// by rsl_machine_set, by the environment, and by any value in rsl_config that differs from its legacy default. Use this only in sets
-/// without legacy members.
+/// Makes every later rsl_machine_initialize of this machine use the defaults for new services (see
+/// docs/SETTINGS.md). They are overridden by rsl_machine_set, by the environment, and by any value in
+/// rsl_config that differs from its legacy default. Use this only in sets without legacy members.
 ///
-/// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a state that is in use, and
-/// must then replace the whole state, even if the reader is NULL. The machine warns about this at each start, until the application sets
-/// reload_in_place explicitly. A ported service should call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
+/// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a
+/// state that is in use, and must then replace the whole state, even if the reader is NULL. The machine warns
+/// about this at each start, until the application sets reload_in_place explicitly. A ported service should
+/// call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -54,9 +55,10 @@ pub unsafe extern "C" fn rsl_machine_use_new_service_defaults(machine: *mut rsl_
     })
 }
 
-/// Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that speed up writes and fail-overs
-/// without changing any callback's contract (see docs/FFI.md). Use it only in sets without legacy members. If the service's own leases
-/// depend on the election delay, set election_delay with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
+/// Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that
+/// speed up writes and fail-overs without changing any callback's contract (see docs/FFI.md). Use it only in
+/// sets without legacy members. If the service's own leases depend on the election delay, set election_delay
+/// with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -68,28 +70,31 @@ pub unsafe extern "C" fn rsl_machine_use_fast_defaults(machine: *mut rsl_machine
     })
 }
 
-/// Persists all executed requests, and returns the stored sequence number, or 0 for an empty state. On failure, the callback must call
-/// rsl_machine_fail. The library calls it before each load_state, after loading a copied state, and instead of try_save_state when a
-/// checkpoint is due. No request is executed during the call.
+/// Persists all executed requests, and returns the stored sequence number, or 0 for an empty state. On
+/// failure, the callback must call rsl_machine_fail. The library calls it before each load_state, after
+/// loading a copied state, and instead of try_save_state when a checkpoint is due. No request is executed
+/// during the call.
 pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> u64>;
 
-/// Declares that the application persists its own state on disk. This applies to every later rsl_machine_initialize, and a NULL function
-/// switches back to a state in memory. All members of a set must use the same mode. The application stores a decree's requests and
-/// rsl_machine_current_sequence in one transaction, and commits it in after_execute. The callbacks change as follows:
+/// Declares that the application persists its own state on disk. This applies to every later
+/// rsl_machine_initialize, and a NULL function switches back to a state in memory. All members of a set must
+/// use the same mode. The application stores a decree's requests and rsl_machine_current_sequence in one
+/// transaction, and commits it in after_execute. The callbacks change as follows:
 ///
-/// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails when the state
-///   is ahead of the log.
+/// - load_state without a reader means "continue with what is committed", and only later decrees are
+///   executed. A start fails when the state is ahead of the log.
 /// - try_save_state is called only for a member that needs the whole state, and for a backup.
-/// - load_state with a reader replaces the state. It may also be called while the machine runs, on the thread that executes requests.
-///   Unless the whole load is one transaction, first store `UINT64_MAX` ("half loaded") as the sequence number. In either case, store the
-///   result of `rsl_reader_sequence` last.
+/// - load_state with a reader replaces the state. It may also be called while the machine runs, on the thread
+///   that executes requests. Unless the whole load is one transaction, first store `UINT64_MAX` ("half
+///   loaded") as the sequence number. In either case, store the result of `rsl_reader_sequence` last.
 ///
 /// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 ///
 /// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 ///
 /// # Safety
-/// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and runs.
+/// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and
+/// runs.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     machine: *mut rsl_machine,
@@ -101,18 +106,20 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     })
 }
 
-/// As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored together with the sequence number.
-/// The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
+/// As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored
+/// together with the sequence number. The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if
+/// no id is stored. Since ABI 1.11.
 pub type rsl_make_durable_with_id_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, set_id: *mut u8) -> u64>;
 
-/// Like `rsl_machine_set_state_on_disk`, but the application also stores the id of the set, from `rsl_machine_get_set_id`. It must write
-/// that id in every transaction that stores a sequence number. A start then fails when the state belongs to another set. If both functions
-/// are called, the later call wins.
+/// Like `rsl_machine_set_state_on_disk`, but the application also stores the id of the set, from
+/// `rsl_machine_get_set_id`. It must write that id in every transaction that stores a sequence number. A
+/// start then fails when the state belongs to another set. If both functions are called, the later call wins.
 ///
 /// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
 ///
 /// # Safety
-/// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and runs.
+/// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and
+/// runs.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_set_state_on_disk_with_id(
     machine: *mut rsl_machine,
@@ -132,14 +139,15 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// Calls the application's function that makes its state durable, and returns the stored position that the function reports.
+    /// Calls the application's function that makes its state durable, and returns the stored position that
+    /// the function reports.
     ///
     /// # Safety
     /// The machine is starting or running, and the application still takes callbacks.
     pub(crate) unsafe fn make_durable(self) -> StoredPosition {
         let mut set = [0; RSL_SET_ID_SIZE];
-        // SAFETY: the application promised that the function is callable with its context now; `set` has the size that the function
-        // expects.
+        // SAFETY: the application promised that the function is callable with its context now; `set` has the
+        // size that the function expects.
         let sequence = unsafe {
             match self {
                 Store::WithoutId(function, ctx) => function(ctx.0),
@@ -158,11 +166,11 @@ fn set_store(machine: &Machine, store: Option<Store>) -> Result<(), Fail> {
     Ok(())
 }
 
-/// Adds the machine's settings and the environment's settings to `setup`. Also sets up persistent memory and RDMA, if the settings ask for
-/// them.
+/// Adds the machine's settings and the environment's settings to `setup`. Also sets up persistent memory and
+/// RDMA, if the settings ask for them.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
-    // rsl_config does not say which values the application has set, so a value counts as set if it differs from the legacy
-    // default.
+    // rsl_config does not say which values the application has set, so a value counts as set if it differs
+    // from the legacy default.
     let setup = if machine.is_new_service.load(Ordering::SeqCst) {
         setup.with_new_service_defaults()
     } else if machine.has_fast_defaults.load(Ordering::SeqCst) {
@@ -174,8 +182,8 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
     if setup.reloads_by_default() {
-        // With these defaults, `LoadState` may be called again on a state that is in use. If it assumes a fresh object, the members diverge
-        // silently. This warning is the only sign of that risk [CABI-55].
+        // With these defaults, `LoadState` may be called again on a state that is in use. If it assumes a
+        // fresh object, the members diverge silently. This warning is the only sign of that risk [CABI-55].
         crate::log::warn_and_notify(
             "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
              If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",
@@ -225,7 +233,8 @@ mod tests {
         }
     }
 
-    /// [CABI-54] Nothing else changes: above all, no `reload_in_place`, and the application is still asked about messages.
+    /// [CABI-54] Nothing else changes: above all, no `reload_in_place`, and the application is still asked
+    /// about messages.
     #[test]
     fn the_fast_defaults_leave_the_callbacks_alone() {
         let node = convert::node(&convert::unknown_node()).unwrap();

@@ -1,4 +1,5 @@
-//! Reads and writes structs that start with `struct_size`, for callers built against older or newer headers [CABI-7].
+//! Reads and writes structs that start with `struct_size`, for callers built against older or newer
+//! headers [CABI-7].
 
 use crate::codes::RSL_E_ABI;
 use crate::guard::Fail;
@@ -7,11 +8,12 @@ use crate::types::{
     rsl_stats,
 };
 
-/// A struct whose first field, `struct_size`, holds the size of the struct in the header that the caller was compiled with.
+/// A struct whose first field, `struct_size`, holds the size of the struct in the header that the caller was
+/// compiled with.
 ///
 /// # Safety
-/// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding that is read, and no
-/// destructor.
+/// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding
+/// that is read, and no destructor.
 pub(crate) unsafe trait Sized32: Copy {
     /// The smallest size that any version of the struct has.
     const LEAST: usize = 8;
@@ -42,8 +44,8 @@ unsafe impl Sized32 for rsl_exit_policy {
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for crate::callbacks::rsl_callbacks {}
 
-/// The largest `struct_size` that is accepted. No struct will ever be larger, and the limit keeps a garbage size from being used for a
-/// read.
+/// The largest `struct_size` that is accepted. No struct will ever be larger, and the limit keeps a garbage
+/// size from being used for a read.
 const MOST: usize = 64 * 1024;
 
 fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
@@ -58,8 +60,8 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     Ok(size)
 }
 
-/// Reads a struct whose size the caller has given in `struct_size`. Fields that the caller's struct lacks are zero, and bytes beyond the
-/// known fields must be zero.
+/// Reads a struct whose size the caller has given in `struct_size`. Fields that the caller's struct lacks are
+/// zero, and bytes beyond the known fields must be zero.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
@@ -72,7 +74,8 @@ pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     }
     // SAFETY: `Sized32` guarantees that `T` is valid with all bytes zero.
     let mut value: T = unsafe { std::mem::zeroed() };
-    // SAFETY: the source has `size` bytes as the caller promises, and the target has `own` bytes; they do not overlap.
+    // SAFETY: the source has `size` bytes as the caller promises, and the target has `own` bytes; they do not
+    // overlap.
     unsafe {
         std::ptr::copy_nonoverlapping(pointer.cast::<u8>(), (&raw mut value).cast::<u8>(), size.min(own));
     }
@@ -101,7 +104,8 @@ pub(crate) unsafe fn sized_or_null<T: Sized32>(pointer: *const T) -> Result<Opti
 /// Wraps an output struct, whose size is the caller's `struct_size`.
 ///
 /// # Safety
-/// `pointer` is NULL or valid for reading and writing as many bytes as its first field says until the result is dropped.
+/// `pointer` is NULL or valid for reading and writing as many bytes as its first field says until the result
+/// is dropped.
 pub(crate) unsafe fn out_sized<T: Sized32>(pointer: *mut T) -> Result<OutSized<T>, Fail> {
     Ok(OutSized { size: size_at(pointer)?, pointer })
 }
@@ -130,7 +134,8 @@ impl<T: Sized32> OutSized<T> {
     /// The array has more than `index` elements, each of `self.size` bytes (the caller's `struct_size`).
     pub(crate) unsafe fn set_at(&self, index: usize, value: &T) {
         let size = self.size.min(size_of::<T>());
-        // SAFETY: the element lies within the array, as the caller promises; the source has at least `size` bytes.
+        // SAFETY: the element lies within the array, as the caller promises; the source has at least `size`
+        // bytes.
         unsafe {
             let target = self.pointer.cast::<u8>().add(index * self.size);
             std::ptr::copy_nonoverlapping((&raw const *value).cast::<u8>().add(4), target.add(4), size - 4);
@@ -165,7 +170,8 @@ mod tests {
     fn sizes_of_older_and_newer_callers() {
         let own = size_of::<rsl_stats>();
         let read = |from: &rsl_stats| {
-            // SAFETY: the sizes tested are at most that of `Newer`, which surrounds `from` where they are larger.
+            // SAFETY: the sizes tested are at most that of `Newer`, which surrounds `from` where they are
+            // larger.
             unsafe { sized(&raw const *from) }
         };
         assert_eq!(code(read(&stats(0))), RSL_E_ABI);
@@ -185,7 +191,8 @@ mod tests {
         assert_eq!(code(unsafe { sized((&raw const newer).cast::<rsl_stats>()) }), RSL_E_ABI);
     }
 
-    /// [CABI-7] [HARD-352] [DEC-18] Only what the caller has room for is written, and nothing that we do not know.
+    /// [CABI-7] [HARD-352] [DEC-18] Only what the caller has room for is written, and nothing that we do not
+    /// know.
     #[test]
     fn output_stays_within_the_callers_size() {
         let mut target = stats(16);

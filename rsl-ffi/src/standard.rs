@@ -1,7 +1,8 @@
-//! Writes to the application's standard output and standard error in a way that never ends the process [HARD-581].
+//! Writes to the application's standard output and standard error in a way that never ends the
+//! process [HARD-581].
 //!
-//! `println!` and `eprintln!` panic if the disk is full or the reader is gone. The application may also have kept the default action for
-//! SIGPIPE, so that a write to a pipe without a reader kills the process.
+//! `println!` and `eprintln!` panic if the disk is full or the reader is gone. The application may also have
+//! kept the default action for SIGPIPE, so that a write to a pipe without a reader kills the process.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +12,8 @@ use rsl_core::types::Escaped;
 /// The number of lines that could not be written to standard error.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
-/// Writes a line to standard error. `lost` is the number of lines that were dropped before it. Lines that cannot be
-/// written are counted too, and the next successful write reports the total.
+/// Writes a line to standard error. `lost` is the number of lines that were dropped before it. Lines that
+/// cannot be written are counted too, and the next successful write reports the total.
 pub(crate) fn error_line(text: &str, lost: u64) {
     let lost = lost + LOST.swap(0, Ordering::Relaxed);
     let missing = if lost == 0 {
@@ -49,7 +50,8 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     use std::mem::MaybeUninit;
     let mut pipe = MaybeUninit::uninit();
     let mut old = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` initializes `pipe` before any other use. `old` is read only after `pthread_sigmask` has initialized it.
+    // SAFETY: `sigemptyset` initializes `pipe` before any other use. `old` is read only after
+    // `pthread_sigmask` has initialized it.
     let (pipe, old) = unsafe {
         libc::sigemptyset(pipe.as_mut_ptr());
         libc::sigaddset(pipe.as_mut_ptr(), libc::SIGPIPE);
@@ -62,7 +64,8 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let result = write();
     if !was_pending && is_pending() {
         let mut signal = 0;
-        // SAFETY: the signal set is initialized. It contains the pending signal, so `sigwait` returns at once.
+        // SAFETY: the signal set is initialized. It contains the pending signal, so `sigwait` returns at
+        // once.
         unsafe { libc::sigwait(&raw const pipe, &raw mut signal) };
     }
     // SAFETY: `old` is the thread's previous signal mask.
@@ -84,8 +87,8 @@ fn is_pending() -> bool {
 mod tests {
     use super::*;
 
-    /// [HARD-581] In a program with the default action for SIGPIPE, a write to a pipe without a reader fails, and leaves no signal
-    /// pending.
+    /// [HARD-581] In a program with the default action for SIGPIPE, a write to a pipe without a reader fails,
+    /// and leaves no signal pending.
     #[test]
     fn a_closed_pipe_raises_no_signal() {
         let (reader, mut writer) = io::pipe().unwrap();

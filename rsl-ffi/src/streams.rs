@@ -29,10 +29,12 @@ pub struct rsl_writer {
 
 /// Longest file name in bytes [API-39].
 const MAX_PATH: usize = 65_534;
-/// If a checkpoint file is not divided into blocks, the legacy library reads it in aligned chunks of this size.
+/// If a checkpoint file is not divided into blocks, the legacy library reads it in aligned chunks of this
+/// size.
 const WINDOW: u64 = 4 << 20;
-/// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison, the legacy library keeps one
-/// block, or four windows of `WINDOW` bytes plus a buffer for a read that spans two windows.
+/// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison,
+/// the legacy library keeps one block, or four windows of `WINDOW` bytes plus a buffer for a read that spans
+/// two windows.
 const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
@@ -52,10 +54,11 @@ pub(crate) struct Reader<'a> {
     /// The number of state bytes in each block, or `None` if the file has no blocks.
     block_len: Option<u64>,
     header_len: u64,
-    /// The buffers behind the pointers that `rsl_reader_data_pointer` has returned, oldest first. The application may write to these
-    /// buffers [API-33].
+    /// The buffers behind the pointers that `rsl_reader_data_pointer` has returned, oldest first. The
+    /// application may write to these buffers [API-33].
     pieces: VecDeque<Vec<u8>>,
-    /// The range of the state that the newest buffer in `pieces` holds. `None` if further reads must not use that buffer.
+    /// The range of the state that the newest buffer in `pieces` holds. `None` if further reads must not use
+    /// that buffer.
     held: Option<Range<u64>>,
 }
 
@@ -89,9 +92,9 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// Whether a read of `want` bytes fails because too little of the state remains. Two special rules apply to a file without blocks. A
-    /// read of zero bytes always succeeds. If the caller does not ask for the byte count (`takes_count` is false), all `want` bytes must be
-    /// available [API-34].
+    /// Whether a read of `want` bytes fails because too little of the state remains. Two special rules apply
+    /// to a file without blocks. A read of zero bytes always succeeds. If the caller does not ask for the
+    /// byte count (`takes_count` is false), all `want` bytes must be available [API-34].
     fn ends_before(&self, want: u64, takes_count: bool) -> bool {
         let needed = match self.block_len {
             Some(_) => 1,
@@ -101,14 +104,15 @@ impl<'a> Reader<'a> {
         needed > self.size - self.position
     }
 
-    /// Returns up to `want` bytes from one of the read buffers, and advances the position. It returns fewer bytes where a block
-    /// ends [API-33].
+    /// Returns up to `want` bytes from one of the read buffers, and advances the position. It returns fewer
+    /// bytes where a block ends [API-33].
     fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
         let position = self.position;
         let wanted = self.position.saturating_add(want);
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
-            // The buffered range starts at a multiple of 64, so that each byte has the same alignment in memory as its offset in the state.
+            // The buffered range starts at a multiple of 64, so that each byte has the same alignment in
+            // memory as its offset in the state.
             None => {
                 let in_file = self.header_len + wanted.min(self.size);
                 position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
@@ -126,8 +130,8 @@ impl<'a> Reader<'a> {
         self.pieces.back_mut().and_then(|piece| piece.get_mut(range)).ok_or(io::ErrorKind::InvalidData.into())
     }
 
-    /// Reads a range of the state into a buffer, and returns the offset of the range. Once there are `PIECES` buffers, the oldest
-    /// is reused.
+    /// Reads a range of the state into a buffer, and returns the offset of the range. Once there are `PIECES`
+    /// buffers, the oldest is reused.
     fn load(&mut self, piece: Range<u64>) -> io::Result<u64> {
         self.held = None;
         let oldest = if self.pieces.len() == PIECES { self.pieces.pop_front() } else { None };
@@ -161,8 +165,8 @@ impl<'a> Reader<'a> {
     fn seek(&mut self, offset: u64) -> rsl_win32 {
         let from = self.position;
         let target = offset.min(self.size);
-        // Stop using the buffered range if the old or the new position is outside it. A later read then gets the file's bytes again, not
-        // what the application wrote into the buffer.
+        // Stop using the buffered range if the old or the new position is outside it. A later read then gets
+        // the file's bytes again, not what the application wrote into the buffer.
         self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
         self.position = target;
         // Verify the block at the new position now, because the next read needs it.
@@ -174,7 +178,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Stores the Win32 code of a stream function in `result`. It always returns `Ok`, because the body of `guard!` must return a `Result`.
+/// Stores the Win32 code of a stream function in `result`. It always returns `Ok`, because the body of
+/// `guard!` must return a `Result`.
 fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
     *result = code;
     Ok(())
@@ -191,7 +196,8 @@ macro_rules! stream {
 
 /// Opens a checkpoint file for reading, without a machine. Release the reader with rsl_reader_close.
 ///
-/// Errors: ERROR_CRC if the file cannot be opened or is not a checkpoint, ERROR_INVALID_PARAMETER if the path exceeds 65534 bytes.
+/// Errors: ERROR_CRC if the file cannot be opened or is not a checkpoint, ERROR_INVALID_PARAMETER if the path
+/// exceeds 65534 bytes.
 ///
 /// # Safety
 /// `path` is a string; `out` can be written.
@@ -232,20 +238,23 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
                 return Err(Fail::new(RSL_E_STATE, "the reader of load_state belongs to the library"));
             }
             dead(reader);
-            // SAFETY: the handle was made by `Box::into_raw` in `rsl_reader_open`, and is released once, as the caller promises.
+            // SAFETY: the handle was made by `Box::into_raw` in `rsl_reader_open`, and is released once, as
+            // the caller promises.
             drop(unsafe { Box::from_raw(reader.cast::<Reader<'_>>()) });
         }
         Ok(())
     });
 }
 
-/// Reads up to want bytes of state. Sets *data to a buffer that the caller may modify, and *got to the number of bytes. A read stops at the
-/// end of a block or after 4 MiB, so call again for the rest. Pointers into the five most recent blocks stay valid until the reader is
-/// released. In a file without blocks, pieces of about 4 MiB count as blocks.
+/// Reads up to want bytes of state. Sets *data to a buffer that the caller may modify, and *got to the number
+/// of bytes. A read stops at the end of a block or after 4 MiB, so call again for the rest. Pointers into the
+/// five most recent blocks stay valid until the reader is released. In a file without blocks, pieces of about
+/// 4 MiB count as blocks.
 ///
 /// If `got` is NULL, a read from a file without blocks returns either all want bytes or ERROR_HANDLE_EOF.
 ///
-/// Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is unchanged.
+/// Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is
+/// unchanged.
 ///
 /// # Safety
 /// `reader` is a handle; `data` can be written, `got_or_null` too unless it is NULL.
@@ -279,7 +288,8 @@ pub unsafe extern "C" fn rsl_reader_data_pointer(
     })
 }
 
-/// Copies up to `want` bytes of the state to the buffer `into`. In all other respects, it behaves like `rsl_reader_data_pointer`.
+/// Copies up to `want` bytes of the state to the buffer `into`. In all other respects, it behaves like
+/// `rsl_reader_data_pointer`.
 ///
 /// # Safety
 /// `reader` is a handle; `into` is valid for `want` bytes; `got_or_null` can be written unless it is NULL.
@@ -311,7 +321,8 @@ pub unsafe extern "C" fn rsl_reader_read(
     })
 }
 
-/// Skips count bytes, and verifies the blocks that it passes. If count reaches past the end, it stops at the end with ERROR_HANDLE_EOF.
+/// Skips count bytes, and verifies the blocks that it passes. If count reaches past the end, it stops at the
+/// end with ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle.
@@ -320,7 +331,8 @@ pub unsafe extern "C" fn rsl_reader_skip(reader: *mut rsl_reader, count: u64) ->
     stream!([reader = handle_mut(reader.cast::<Reader<'_>>())] { reader.skip(count) })
 }
 
-/// Moves to an offset between 0 and the size of the state. For a larger offset, it moves to the end and returns ERROR_HANDLE_EOF.
+/// Moves to an offset between 0 and the size of the state. For a larger offset, it moves to the end and
+/// returns ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle.
@@ -347,8 +359,8 @@ pub unsafe extern "C" fn rsl_reader_size(reader: *const rsl_reader) -> u64 {
     guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.size) })
 }
 
-/// Returns the last decree that is included in the reader's state. This differs from rsl_machine_current_sequence while load_state is
-/// loading a copy of a state on disk. Since ABI 1.10.
+/// Returns the last decree that is included in the reader's state. This differs from
+/// rsl_machine_current_sequence while load_state is loading a copy of a state on disk. Since ABI 1.10.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -414,10 +426,12 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from the reader `like`, which must
-/// come from rsl_reader_open. The file becomes a valid checkpoint only after rsl_writer_finish. Release the writer with rsl_writer_free.
+/// Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from
+/// the reader `like`, which must come from rsl_reader_open. The file becomes a valid checkpoint only after
+/// rsl_writer_finish. Release the writer with rsl_writer_free.
 ///
-/// Errors: `ERROR_ACCESS_DENIED` for a reader from `load_state`, `ERROR_SHARING_VIOLATION` if `path` is the reader's own file.
+/// Errors: `ERROR_ACCESS_DENIED` for a reader from `load_state`, `ERROR_SHARING_VIOLATION` if `path` is the
+/// reader's own file.
 ///
 /// # Safety
 /// `like` is a handle; `path` is a string; `out` can be written.
@@ -446,8 +460,8 @@ pub unsafe extern "C" fn rsl_writer_create_like(
     })
 }
 
-/// Appends any number of bytes of the application's state to the checkpoint. After an error, the whole checkpoint fails. Returns
-/// `ERROR_INVALID_HANDLE` if the writer is closed.
+/// Appends any number of bytes of the application's state to the checkpoint. After an error, the whole
+/// checkpoint fails. Returns `ERROR_INVALID_HANDLE` if the writer is closed.
 ///
 /// # Safety
 /// `writer` is a handle; `data` is valid for `len` bytes.
@@ -463,8 +477,8 @@ pub unsafe extern "C" fn rsl_writer_write(
     ] { writer.write(data) })
 }
 
-/// Declares that nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if
-/// any.
+/// Declares that nothing more will be written. May be repeated, and need not be called. Returns the error
+/// that has made the writer fail, if any.
 ///
 /// # Safety
 /// `writer` is a handle.
@@ -476,8 +490,8 @@ pub unsafe extern "C" fn rsl_writer_close(writer: *mut rsl_writer) -> rsl_win32 
     })
 }
 
-/// Makes the checkpoint fail as if a write had failed, so no file appears. Call this if the application cannot write its whole
-/// state.
+/// Makes the checkpoint fail as if a write had failed, so no file appears. Call this if the application
+/// cannot write its whole state.
 ///
 /// # Safety
 /// `writer` is a handle.
@@ -489,8 +503,8 @@ pub unsafe extern "C" fn rsl_writer_abandon(writer: *mut rsl_writer) -> rsl_win3
     })
 }
 
-/// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must be the path that the writer was
-/// created with. After an error, the file is removed.
+/// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must
+/// be the path that the writer was created with. After an error, the file is removed.
 ///
 /// # Safety
 /// `writer` is a handle; `path` is a string.
@@ -510,8 +524,8 @@ pub unsafe extern "C" fn rsl_writer_finish(writer: *mut rsl_writer, path: *const
     })
 }
 
-/// Releases a writer that `rsl_writer_create_like` has created. The writer's file is deleted unless `rsl_writer_finish` was called. Never
-/// pass a writer from `try_save_state`. NULL is allowed.
+/// Releases a writer that `rsl_writer_create_like` has created. The writer's file is deleted unless
+/// `rsl_writer_finish` was called. Never pass a writer from `try_save_state`. NULL is allowed.
 ///
 /// # Safety
 /// `writer` is NULL or such a writer that nobody uses any more.
@@ -525,7 +539,8 @@ pub unsafe extern "C" fn rsl_writer_free(writer: *mut rsl_writer) {
                 return Err(Fail::new(RSL_E_STATE, "the writer of try_save_state belongs to the library"));
             }
             dead(writer);
-            // SAFETY: the handle was made by `Box::into_raw` in `rsl_writer_create_like`, and is released once, as the caller promises.
+            // SAFETY: the handle was made by `Box::into_raw` in `rsl_writer_create_like`, and is released
+            // once, as the caller promises.
             drop(unsafe { Box::from_raw(writer.cast::<Writer<'_>>()) });
         }
         Ok(())

@@ -22,15 +22,16 @@ pub(crate) fn notice_forks() {
 #[cfg(windows)]
 pub(crate) const fn notice_forks() {}
 
-/// Makes each child of `fork` close the library's lock files, listeners and connections, because the child may outlive this
-/// process.
+/// Makes each child of `fork` close the library's lock files, listeners and connections, because the child
+/// may outlive this process.
 #[cfg(unix)]
 pub(crate) fn keep_descriptors_from_children() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     extern "C" fn in_child() {
         rsl_core::descriptors::for_each_not_inherited(|number| {
-            // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. A placeholder keeps the
-            // descriptor's number in use, so that a destructor in the child cannot close an unrelated file under that number.
+            // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. A
+            // placeholder keeps the descriptor's number in use, so that a destructor in the child cannot
+            // close an unrelated file under that number.
             unsafe {
                 let placeholder = libc::open(c"/".as_ptr(), libc::O_RDONLY);
                 if libc::dup2(placeholder, number) < 0 {
@@ -51,7 +52,8 @@ pub(crate) const fn keep_descriptors_from_children() {}
 /// The minimum stack size for threads that run callbacks. It equals the default of Rust's standard library.
 const LEAST_STACK: usize = 2 << 20;
 
-/// The stack size for threads that run callbacks. As in the legacy library, it is the default of the process [API-51].
+/// The stack size for threads that run callbacks. As in the legacy library, it is the default of the
+/// process [API-51].
 pub(crate) fn stack_size() -> usize {
     default_stack_size().max(LEAST_STACK)
 }
@@ -77,8 +79,8 @@ fn default_stack_size() -> usize {
     const PE_HEADER: usize = 0x3c;
     /// The offset of SizeOfStackReserve in a 64-bit PE header.
     const STACK_RESERVE: usize = 0x60;
-    // SAFETY: the program's module handle is the address of its PE headers, which stay mapped. The program is 64-bit, like this
-    // library.
+    // SAFETY: the program's module handle is the address of its PE headers, which stay mapped. The program is
+    // 64-bit, like this library.
     unsafe {
         let image =
             windows_sys::Win32::System::LibraryLoader::GetModuleHandleW(std::ptr::null()).cast::<u8>();
@@ -105,12 +107,13 @@ pub(crate) fn uptime() -> std::time::Duration {
     })
 }
 
-/// Ends the process as `ExitProcess` does on Windows. Exit handlers and static destructors are skipped, because the program's other threads
-/// are still running. The C streams are flushed first.
+/// Ends the process as `ExitProcess` does on Windows. Exit handlers and static destructors are skipped,
+/// because the program's other threads are still running. The C streams are flushed first.
 #[cfg(unix)]
 pub(crate) fn exit_process(code: i32) -> ! {
-    /// The time limit for flushing the C streams. The flush can hang, because a thread that waits for input holds the lock of
-    /// standard input. That stream is flushed last, so the other streams are already written.
+    /// The time limit for flushing the C streams. The flush can hang, because a thread that waits for input
+    /// holds the lock of standard input. That stream is flushed last, so the other streams are already
+    /// written.
     const FLUSHING: std::time::Duration = std::time::Duration::from_millis(500);
     let (flushing, flushed) = std::sync::mpsc::channel::<()>();
     let flush = move || {

@@ -1,5 +1,5 @@
-//! The structs that are passed between C and Rust. Their layouts are frozen, except that a struct that starts with `struct_size` may gain
-//! fields at its end.
+//! The structs that are passed between C and Rust. Their layouts are frozen, except that a struct that starts
+//! with `struct_size` may gain fields at its end.
 
 use std::ffi::{c_char, c_void};
 
@@ -12,7 +12,8 @@ pub const RSL_HOST_NAME_SIZE: usize = 256;
 /// The maximum size of a member set's cookie, in bytes.
 pub const RSL_MAX_MEMBER_SET_COOKIE: u32 = 8192;
 
-/// The id and the address of a member. The struct has the 336-byte layout of the legacy `RSLNode`, and will never gain fields.
+/// The id and the address of a member. The struct has the 336-byte layout of the legacy `RSLNode`, and will
+/// never gain fields.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_node {
@@ -34,7 +35,8 @@ pub struct rsl_node {
     pub priority: u32,
 }
 
-/// A list of members that the caller passes to the library. The library borrows it only for the duration of the call.
+/// A list of members that the caller passes to the library. The library borrows it only for the duration of
+/// the call.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_member_view {
@@ -46,7 +48,8 @@ pub struct rsl_member_view {
     pub nodes: *const rsl_node,
     /// The number of members.
     pub node_count: usize,
-    /// The configuration cookie: opaque bytes that are stored with the list of members. NULL if there are none.
+    /// The configuration cookie: opaque bytes that are stored with the list of members. NULL if there are
+    /// none.
     pub cookie: *const c_void,
 }
 
@@ -60,34 +63,38 @@ pub const RSL_CFG_CANCEL_DISK_IO: u32 = 0x4;
 pub const RSL_CFG_GLOBAL_ACCEPT_FLAG: u32 = 0x8;
 /// Prevents other members from bootstrapping this replica with a Bootstrap message.
 pub const RSL_CFG_NO_REMOTE_BOOTSTRAP: u32 = 0x10;
-/// After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead of requiring a restart of the
-/// process. It aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI
-/// 1.1.
+/// After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead
+/// of requiring a restart of the process. It aborts requests, calls notify_status(0) if it was primary, and
+/// then calls load_state. It does not call shut_down. Since ABI 1.1.
 pub const RSL_CFG_RELOAD_IN_PLACE: u32 = 0x20;
-/// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
+/// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since
+/// ABI 1.1.
 pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 
-/// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because a killed process
-/// leaves zeroes in its log. A legacy replica that takes over that log sends them to members that are catching up, which then fail. After a
-/// power failure, the machine must be started with this flag again. Since ABI 1.2.
+/// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy
+/// members, because a killed process leaves zeroes in its log. A legacy replica that takes over that log
+/// sends them to members that are catching up, which then fail. After a power failure, the machine must be
+/// started with this flag again. Since ABI 1.2.
 pub const RSL_CFG_ZEROED_LOG: u32 = 0x80;
 
-/// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only after it has heard from all
-/// other members and has caught up with them. Since ABI 1.7.
+/// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only
+/// after it has heard from all other members and has caught up with them. Since ABI 1.7.
 pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 
-/// Lets the primary have several log entries in flight, as soon as all members support protocol version 7. This cannot be undone: legacy
-/// members and earlier releases can then neither participate nor read the log. Since ABI 1.7.
+/// Lets the primary have several log entries in flight, as soon as all members support protocol version 7.
+/// This cannot be undone: legacy members and earlier releases can then neither participate nor read the log.
+/// Since ABI 1.7.
 pub const RSL_CFG_PIPELINING: u32 = 0x200;
-/// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. This is for processes
-/// with hundreds of machines. Callbacks keep their order and mutual exclusion, and a callback that blocks delays no other machine.
-/// Thread-local state does not work.
+/// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not
+/// called. This is for processes with hundreds of machines. Callbacks keep their order and mutual exclusion,
+/// and a callback that blocks delays no other machine. Thread-local state does not work.
 pub const RSL_CFG_SHARED_CALLBACKS: u32 = 0x400;
 
 /// All configuration flags.
 pub(crate) const RSL_CFG_ALL: u32 = 0x7ff;
 
-/// The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills them in.
+/// The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills
+/// them in.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_config {
@@ -95,9 +102,11 @@ pub struct rsl_config {
     pub struct_size: u32,
     /// A combination of `RSL_CFG_*` flags.
     pub flags: u32,
-    /// After accepting another member's ballot, the machine starts no election for this long. Seconds, 1..3600.
+    /// After accepting another member's ballot, the machine starts no election for this long. Seconds,
+    /// 1..3600.
     pub new_leader_grace_period_sec: i64,
-    /// The heartbeat interval: the longest time that an idle primary lets pass between two log entries. Seconds, 1..3600.
+    /// The heartbeat interval: the longest time that an idle primary lets pass between two log entries.
+    /// Seconds, 1..3600.
     pub heart_beat_interval_sec: i64,
     /// A secondary starts an election after this long without a message from the primary. Seconds, 1..3600.
     pub election_delay_sec: i64,
@@ -111,7 +120,8 @@ pub struct rsl_config {
     pub vote_retry_interval_sec: i64,
     /// The primary steps down if no majority accepts a vote within this time. Seconds, 1..3600.
     pub vote_max_outstanding_interval_sec: i64,
-    /// How often the primary asks the other members whether they have a checkpoint that it can copy. Seconds, 1..3600.
+    /// How often the primary asks the other members whether they have a checkpoint that it can copy. Seconds,
+    /// 1..3600.
     pub cp_query_retry_interval_sec: i64,
     /// The time between checkpoints, in seconds. With 0, only the size of the log makes a checkpoint due.
     pub max_checkpoint_interval_sec: i64,
@@ -143,7 +153,8 @@ pub struct rsl_config {
     pub election_randomize: u32,
     /// A fast read may wait for a decree that is at most this far ahead of the last executed decree.
     pub fast_read_seq_threshold: u32,
-    /// The memory limit for committed log entries that wait for execution, in MiB. 0 means max_cache_length_mb.
+    /// The memory limit for committed log entries that wait for execution, in MiB. 0 means
+    /// max_cache_length_mb.
     pub in_memory_execution_queue_size_mb: u32,
     /// Threads for fast reads; 0 = one per logical processor. 0..100.
     pub num_reader_threads: u32,
@@ -153,23 +164,24 @@ pub struct rsl_config {
     pub max_message_alert_size_mb: u32,
     /// The working directory; its parent has to exist.
     pub working_dir: *const c_char,
-    /// The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a quarter of `ulimit -v` if that
-    /// is less. Not a legacy parameter.
+    /// The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a
+    /// quarter of `ulimit -v` if that is less. Not a legacy parameter.
     pub request_queue_limit_mb: u32,
     /// Padding; always 0.
     pub pad0: u32,
-    /// The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log; 0 = no limit. MiB per second.
-    /// Not a legacy parameter. Since ABI 1.2.
+    /// The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log;
+    /// 0 = no limit. MiB per second. Not a legacy parameter. Since ABI 1.2.
     pub checkpoint_rate_mb: u32,
     /// Padding; always 0.
     pub pad1: u32,
-    /// A primary steps down if it has not heard from a majority for this many seconds, or if a write to its log hangs for that long. 0
-    /// means the election delay. The limit is at most `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
+    /// A primary steps down if it has not heard from a majority for this many seconds, or if a write to its
+    /// log hangs for that long. 0 means the election delay. The limit is at most
+    /// `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
     pub majority_timeout_sec: u32,
     /// Padding; always 0.
     pub pad2: u32,
-    /// The machine ends with a fatal error when a write to its log takes longer than this; 0 = never. Seconds. Not a legacy parameter.
-    /// Since ABI 1.6.
+    /// The machine ends with a fatal error when a write to its log takes longer than this; 0 = never.
+    /// Seconds. Not a legacy parameter. Since ABI 1.6.
     pub disk_hang_limit_sec: u32,
     /// Padding; always 0.
     pub pad3: u32,
@@ -181,7 +193,8 @@ pub struct rsl_config {
 pub struct rsl_health {
     /// sizeof(rsl_health).
     pub struct_size: u32,
-    /// 1 if this struct describes the primary, which is the queried machine itself. In an array, the primary comes last.
+    /// 1 if this struct describes the primary, which is the queried machine itself. In an array, the primary
+    /// comes last.
     pub is_primary: u8,
     /// 1 if the member is connected, as far as the primary knows.
     pub connected: u8,
@@ -219,7 +232,8 @@ pub struct rsl_stats {
     pub capture_time_us: u64,
     /// The increase of the current sequence number during the period.
     pub decrees_executed: u64,
-    /// The number of log reads: votes that were read back from the log, and files that were served on the learn port.
+    /// The number of log reads: votes that were read back from the log, and files that were served on the
+    /// learn port.
     pub log_reads: u64,
     /// The total bytes of the log reads.
     pub log_read_bytes: u64,
@@ -243,7 +257,8 @@ pub struct rsl_stats {
     pub pad1: u32,
 }
 
-/// The state of the consensus protocol at one machine, for operators and tests. It is not part of the legacy API.
+/// The state of the consensus protocol at one machine, for operators and tests. It is not part of the legacy
+/// API.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_engine_status {
@@ -273,7 +288,8 @@ pub struct rsl_engine_status {
     pub accepted_member: [c_char; RSL_MEMBER_ID_SIZE],
     /// The member id in the highest ballot that this machine has promised.
     pub promised_member: [c_char; RSL_MEMBER_ID_SIZE],
-    /// The probable primary, taken from the member id in the newest accepted ballot. Empty if that member is unknown.
+    /// The probable primary, taken from the member id in the newest accepted ballot. Empty if that member is
+    /// unknown.
     pub current_primary: [c_char; RSL_MEMBER_ID_SIZE],
     /// Decree of the newest checkpoint; 0 = none.
     pub checkpointed_decree: u64,
@@ -300,7 +316,8 @@ pub struct rsl_log_file {
 /// The body of a thread that the library asks the application to create.
 pub type rsl_thread_main = Option<unsafe extern "C" fn(arg: *mut c_void) -> u32>;
 
-/// The application's function for creating the threads that run callbacks. The library creates all other threads itself.
+/// The application's function for creating the threads that run callbacks. The library creates all other
+/// threads itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_spawn {
@@ -310,8 +327,9 @@ pub struct rsl_spawn {
     pub pad0: u32,
     /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Must run start(arg) exactly once on another thread, and return 0. A non-zero result means that start will never run, and makes the
-    /// library call that needed the thread fail. The priority is 0 for normal, and 3 for highest.
+    /// Must run start(arg) exactly once on another thread, and return 0. A non-zero result means that start
+    /// will never run, and makes the library call that needed the thread fail. The priority is 0 for normal,
+    /// and 3 for highest.
     pub spawn: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -330,7 +348,8 @@ pub struct rsl_log_record {
     pub struct_size: u32,
     /// 0 Debug, 1 Info, 2 Status, 3 Warning, 4 Error, 5 Assert, 6 Alert.
     pub level: i32,
-    /// The area of the library that logged the entry: 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4 NetlibCorruptPacket.
+    /// The area of the library that logged the entry: 0 Logging, 1 Common, 2 Netlib, 3 RSL, 4
+    /// NetlibCorruptPacket.
     pub log_id: i32,
     /// Line in the source file.
     pub line: i32,
@@ -344,10 +363,12 @@ pub struct rsl_log_record {
     pub text: *const c_char,
 }
 
-/// A callback that receives every entry of the diagnostic log, on the thread that logs the entry. It must not call the library.
+/// A callback that receives every entry of the diagnostic log, on the thread that logs the entry. It must not
+/// call the library.
 pub type rsl_log_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, record: *const rsl_log_record)>;
 
-/// Gets each notification for operators, on the thread that raises it. Must not call the library; may end the process.
+/// Gets each notification for operators, on the thread that raises it. Must not call the library; may end the
+/// process.
 pub type rsl_notify_fn = Option<
     unsafe extern "C" fn(
         ctx: *mut c_void,
@@ -383,7 +404,8 @@ pub struct rsl_init_params {
 
 /// The process is about to exit with code 0, because the machine needs a restart or was unloaded.
 pub const RSL_EXIT_REASON_SHUTDOWN: i32 = 1;
-/// The process is about to exit with code 1, because of a failed assertion or a panic. The exit policy cannot prevent that.
+/// The process is about to exit with code 1, because of a failed assertion or a panic. The exit policy cannot
+/// prevent that.
 pub const RSL_EXIT_REASON_FATAL: i32 = 2;
 
 /// The exit policy, which the library asks before it ends the process.
@@ -396,9 +418,10 @@ pub struct rsl_exit_policy {
     pub pad0: u32,
     /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Called before the library ends the process. Return non-zero to keep the process alive. An unloaded machine then stays stopped. A
-    /// machine that needs a restart restarts in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, this callback runs before
-    /// shut_down. The callback runs on a library thread, or on the unloading thread. `machine` is NULL for RSL_EXIT_REASON_FATAL and
+    /// Called before the library ends the process. Return non-zero to keep the process alive. An unloaded
+    /// machine then stays stopped. A machine that needs a restart restarts in place, as with
+    /// RSL_CFG_RELOAD_IN_PLACE; for such a machine, this callback runs before shut_down. The callback runs on
+    /// a library thread, or on the unloading thread. `machine` is NULL for RSL_EXIT_REASON_FATAL and
     /// rsl_unload_all.
     pub on_exit: Option<
         unsafe extern "C" fn(ctx: *mut c_void, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32,

@@ -1,4 +1,5 @@
-//! Tracks which machines have a callback that is waiting for another machine to stop, so that two machines never wait for each other.
+//! Tracks which machines have a callback that is waiting for another machine to stop, so that two machines
+//! never wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,8 @@ type Wait = (usize, usize);
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
 
-/// A guard which records that the callbacks on this thread are waiting for a machine to stop. Dropping the guard removes those entries from
-/// `WAITS`.
+/// A guard which records that the callbacks on this thread are waiting for a machine to stop. Dropping the
+/// guard removes those entries from `WAITS`.
 pub(crate) struct Waiting(Vec<Wait>);
 
 fn address(machine: &Machine) -> usize {
@@ -20,8 +21,8 @@ fn address(machine: &Machine) -> usize {
 }
 
 impl Waiting {
-    /// Registers that this thread waits for `machine` to end. Returns `None` if that would deadlock, because the machine waits,
-    /// directly or through other machines, for a callback on this thread.
+    /// Registers that this thread waits for `machine` to end. Returns `None` if that would deadlock, because
+    /// the machine waits, directly or through other machines, for a callback on this thread.
     pub(crate) fn for_end_of(machine: &Machine) -> Option<Waiting> {
         let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
         let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
@@ -45,7 +46,8 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let mut waits = WAITS.lock();
         for wait in &self.0 {
-            // Remove only one entry, because another callback of the same machine may have registered an equal one.
+            // Remove only one entry, because another callback of the same machine may have registered an
+            // equal one.
             if let Some(place) = waits.iter().position(|known| known == wait) {
                 waits.swap_remove(place);
             }

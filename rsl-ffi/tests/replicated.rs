@@ -1,4 +1,5 @@
-//! The rules of `rsl_replicated_c.h`, as a C program meets them. The tests of the C++ and C# interfaces cover the features.
+//! The rules of `rsl_replicated_c.h`, as a C program meets them. The tests of the C++ and C# interfaces cover
+//! the features.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::ptr::{null, null_mut};

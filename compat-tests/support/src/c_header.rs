@@ -38,7 +38,8 @@ const REPLICATED: &str = "\
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
 
-/// Structs and cookies count on 64 bits, and options of a compiler must not change what the library was built with [CABI-4].
+/// Structs and cookies count on 64 bits, and options of a compiler must not change what the library was built
+/// with [CABI-4].
 const PLATFORM: &str = "
 #if UINTPTR_MAX != 0xffffffffffffffff
 #error \"librsl is for 64-bit targets\"

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal as _, Write};
 
-/// Whether `what` may be installed. Without a terminal, or with the variable `CI`, nobody can be asked, and it may.
+/// Whether `what` may be installed. Without a terminal, or with the variable `CI`, nobody can be asked, and
+/// it may.
 pub fn to_install(what: &str) -> bool {
     if !io::stdin().is_terminal() || std::env::var_os("CI").is_some_and(|value| !value.is_empty()) {
         return true;

@@ -1,7 +1,8 @@
 //! `NativeMethods.g.cs`, the C# view of the C ABI, generated from `include/rsl_c.h`.
 //!
-//! The header is the input, not the crate: what C# sees is what every C compiler sees. The grammar is the little that
-//! cbindgen writes; anything else is an error, so nothing of the header can be left out in silence.
+//! The header is the input, not the crate: what C# sees is what every C compiler sees. The grammar is the
+//! little that cbindgen writes; anything else is an error, so nothing of the header can be left out in
+//! silence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -174,7 +175,8 @@ impl Header {
         Ok(())
     }
 
-    /// Writes the overload that takes handles in place of pointers. `HandleUse` in `Handles.cs` says why the runtime does not marshal them.
+    /// Writes the overload that takes handles in place of pointers. `HandleUse` in `Handles.cs` says why the
+    /// runtime does not marshal them.
     fn write_overload(&self, out: &mut String, result: &str, function: &Function) -> Result<()> {
         let (mut parameters, mut arguments, mut body) = (Vec::new(), Vec::new(), Vec::new());
         let mut after_call = Vec::new();
@@ -315,7 +317,8 @@ fn releases(function: &str) -> bool {
     HANDLES.iter().any(|(_, _, release)| *release == function)
 }
 
-/// The declarations of a header, each on one line, without comments; of the preprocessor only `#define` with a value.
+/// The declarations of a header, each on one line, without comments; of the preprocessor only `#define` with
+/// a value.
 fn statements(text: &str) -> Vec<String> {
     let mut statements = Vec::new();
     let mut pending = String::new();

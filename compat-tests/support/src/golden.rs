@@ -1,4 +1,5 @@
-//! Runs tests over the golden data: recordings of what legacy replicas wrote and sent. They are not part of the repository.
+//! Runs tests over the golden data: recordings of what legacy replicas wrote and sent. They are not part of
+//! the repository.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! `include/rsl_names.h`: keeps macros of a program away from the C++ headers, and names of the C ABI away from a program.
+//! `include/rsl_names.h`: keeps macros of a program away from the C++ headers, and names of the C ABI away
+//! from a program.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -7,7 +8,8 @@ use anyhow::{Context as _, Result};
 
 use crate::native::root;
 
-/// What the legacy headers declare for services. A macro of such a name changed declaration and use alike, and still does.
+/// What the legacy headers declare for services. A macro of such a name changed declaration and use alike,
+/// and still does.
 const LEGACY: &str = "
 RSLib RSLibImpl TestEngine Legislator PrimaryCookie MemberSet CheckpointHeader APSEQREAD APSEQWRITE
 CallBackLogLevel CallBackLogLevel_Debug CallBackLogLevel_Info CallBackLogLevel_Status CallBackLogLevel_Warning
@@ -48,8 +50,8 @@ RSLUtils CalculateChecksum IRSLCheckpointCreator RSLCheckpointUtility SaveCheckp
 MigrateToVersion4 GetReplicaSet GetLatestCheckpoint
 ";
 
-/// What system headers and compilers have, some of it as macros, and the keywords. `new` and `delete` are none of these:
-/// programs replace them to find leaks.
+/// What system headers and compilers have, some of it as macros, and the keywords. `new` and `delete` are
+/// none of these: programs replace them to find leaks.
 const SYSTEM: &str = "
 BOOL CP_ACP CP_UTF8 DWORD ERROR_ACCESS_DENIED ERROR_CRC ERROR_DISK_FULL ERROR_FILE_NOT_FOUND ERROR_HANDLE_EOF
 ERROR_INSUFFICIENT_BUFFER ERROR_INVALID_HANDLE ERROR_INVALID_PARAMETER ERROR_OUTOFMEMORY ERROR_PATH_NOT_FOUND
@@ -78,8 +80,8 @@ pub fn path() -> PathBuf {
     root().join("include/rsl_names.h")
 }
 
-/// The words that the C++ headers use and neither the legacy headers nor the system has: what a service may have, too.
-/// Those of the C ABI, which begin with `rsl_` or `RSL_`, are not among them.
+/// The words that the C++ headers use and neither the legacy headers nor the system has: what a service may
+/// have, too. Those of the C ABI, which begin with `rsl_` or `RSL_`, are not among them.
 ///
 /// # Errors
 /// When a header cannot be read.
@@ -136,7 +138,8 @@ fn read(header: &str) -> Result<String> {
     std::fs::read_to_string(root().join("include").join(header)).with_context(|| header.to_owned())
 }
 
-/// The identifiers of a header: no comments, strings, characters, numbers, nor what directives say to the preprocessor alone.
+/// The identifiers of a header: no comments, strings, characters, numbers, nor what directives say to the
+/// preprocessor alone.
 fn words(text: &str) -> BTreeSet<String> {
     let text = text.split_once("*/").filter(|(top, _)| top.starts_with("/*")).map_or(text, |(_, rest)| rest);
     let mut names = BTreeSet::new();

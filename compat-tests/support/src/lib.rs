@@ -1,5 +1,5 @@
-//! Builds the library, the headers and the programs in other languages, for `compat-tests` and `cargo xtask`. It does not link the
-//! library.
+//! Builds the library, the headers and the programs in other languages, for `compat-tests` and `cargo xtask`.
+//! It does not link the library.
 
 pub mod c_header;
 pub mod consent;

@@ -1,8 +1,9 @@
-//! Builds the managed bindings and their programs, and knows the .NET runtimes of this machine that they run on.
+//! Builds the managed bindings and their programs, and knows the .NET runtimes of this machine that they run
+//! on.
 //!
-//! Two builds of one source: for .NET Framework 4.0 with mono's compiler into `target/dotnet`, for .NET Standard 2.0 with
-//! Roslyn into `target/dotnet/netstandard2.0`. The native library lies beside both, the assembly without a strong name in
-//! `unsigned` below.
+//! Two builds of one source: for .NET Framework 4.0 with mono's compiler into `target/dotnet`, for .NET
+//! Standard 2.0 with Roslyn into `target/dotnet/netstandard2.0`. The native library lies beside both, the
+//! assembly without a strong name in `unsigned` below.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,8 @@ struct Program {
     directory: &'static str,
     /// With a strong name: then everything that it refers to needs one, too.
     is_signed: bool,
-    /// Compiled against the surface of the specification under another key, as services were against the legacy assembly.
+    /// Compiled against the surface of the specification under another key, as services were against the
+    /// legacy assembly.
     is_legacy: bool,
 }
 
@@ -217,8 +219,9 @@ fn build(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Comm
     move_into(stage.path(), out).with_context(|| out.display().to_string())
 }
 
-/// Puts the files of one directory into another, in the place of those of the same name. A process that has mapped an old
-/// one keeps it. Written over, the old one would lose its relocations in that process, whose next call goes to address 0.
+/// Puts the files of one directory into another, in the place of those of the same name. A process that has
+/// mapped an old one keeps it. Written over, the old one would lose its relocations in that process, whose
+/// next call goes to address 0.
 fn move_into(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -293,8 +296,8 @@ fn strong_name() -> OsString {
     option("-keyfile:", &root().join("csharp-bindings/ManagedRSLib.snk"))
 }
 
-/// The surface as the specification has it, to be compared with ours and to compile services against. Its strong name is
-/// that of somebody else, as the legacy one is.
+/// The surface as the specification has it, to be compared with ours and to compile services against. Its
+/// strong name is that of somebody else, as the legacy one is.
 fn surface(out: &Path, mut compiler: Command) -> Result<PathBuf> {
     let (assembly, key, version) =
         (out.join("spec/ManagedRSLib.dll"), out.join("spec/other.key"), out.join("spec/Version.cs"));

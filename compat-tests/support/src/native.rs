@@ -50,13 +50,14 @@ pub fn target() -> PathBuf {
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     outside_of_cargo(command.current_dir(root()));
-    // `.cargo/config.toml` allows more threads for the quick tests. Long tests compute, and some need gigabytes.
+    // `.cargo/config.toml` allows more threads for the quick tests. Long tests compute, and some need
+    // gigabytes.
     command.env("RUST_TEST_THREADS", std::thread::available_parallelism().map_or(1, usize::from).to_string());
     command
 }
 
-/// Removes the variables with which cargo describes a package to its programs. The build script of `ring` watches them: with
-/// other values, cargo compiles it again, and with it the whole library.
+/// Removes the variables with which cargo describes a package to its programs. The build script of `ring`
+/// watches them: with other values, cargo compiles it again, and with it the whole library.
 pub fn outside_of_cargo(command: &mut Command) {
     let describes = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes)) {
@@ -64,10 +65,12 @@ pub fn outside_of_cargo(command: &mut Command) {
     }
 }
 
-/// The packages and features of the build that all tests share. The simulator's tests have an optimised build of their own.
+/// The packages and features of the build that all tests share. The simulator's tests have an optimised build
+/// of their own.
 pub const TESTED: [&str; 3] = ["--workspace", "--exclude=rsl-sim", "--all-features"];
 
-/// Makes `cargo build` reuse the build of all tests. Only with an example do dependencies have the same features as there.
+/// Makes `cargo build` reuse the build of all tests. Only with an example do dependencies have the same
+/// features as there.
 pub const AS_FOR_TESTS: [&str; 4] = [TESTED[0], TESTED[1], TESTED[2], "--example=counter"];
 
 /// A path below the target directory for a program of this thread: a test runs in a thread of its own.
@@ -110,8 +113,9 @@ pub fn debug_library() -> Result<&'static Path> {
     built.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-/// Set while all tests of the workspace run: [`build_workspace`] has run for them. Another build of one package
-/// would compile most of it anew, because it asks for other features, and would wait for the linter's lock.
+/// Set while all tests of the workspace run: [`build_workspace`] has run for them. Another build of one
+/// package would compile most of it anew, because it asks for other features, and would wait for the linter's
+/// lock.
 pub const RSL_IS_BUILT: &str = "RSL_IS_BUILT";
 
 /// The same for this process.
@@ -239,8 +243,8 @@ impl Build {
         sources.iter().map(|source| self.object(source)).collect()
     }
 
-    /// Compiles a source, unless an earlier call has compiled the same preprocessed text in the same way. Several tests and
-    /// steps need the same programs.
+    /// Compiles a source, unless an earlier call has compiled the same preprocessed text in the same way.
+    /// Several tests and steps need the same programs.
     fn object(&self, source: &Path) -> Result<PathBuf> {
         let mut preprocess = self.command();
         let text = preprocess.arg("-E").arg(source).output().context("the compiler cannot be started")?;
@@ -285,8 +289,8 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Builds the C++ host over legacy's public API alone, as `target/cpp/rsl-host-legacy-api`. The macros hide all that legacy's header
-/// lacks.
+/// Builds the C++ host over legacy's public API alone, as `target/cpp/rsl-host-legacy-api`. The macros hide
+/// all that legacy's header lacks.
 ///
 /// # Errors
 /// With what cargo or the compiler says.

@@ -84,10 +84,11 @@ impl Drop for Sample {
     }
 }
 
-/// Three counters of one set: the primary is asked to add 5 and 7, all of them come to 12, all end with code 0.
+/// Three counters of one set: the primary is asked to add 5 and 7, all of them come to 12, all end with
+/// code 0.
 ///
-/// Replicas that start together may outbid the first primary, and nobody knows then which of its numbers count. So the next one
-/// gets numbers that are a hundred times as large.
+/// Replicas that start together may outbid the first primary, and nobody knows then which of its numbers
+/// count. So the next one gets numbers that are a hundred times as large.
 ///
 /// # Errors
 /// When not.

@@ -44,8 +44,8 @@ pub fn sources(microsoft: bool) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Writes sources into a directory in which a program has every name that the headers use for things of their own: as types
-/// and as members of another base class of whatever derives from our classes, and as macros.
+/// Writes sources into a directory in which a program has every name that the headers use for things of their
+/// own: as types and as members of another base class of whatever derives from our classes, and as macros.
 ///
 /// # Errors
 /// When a header cannot be read or a file not be written.

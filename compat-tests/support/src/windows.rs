@@ -1,5 +1,5 @@
-//! The Windows build, for `cargo xtask windows` and the tests of it: where it is, how programs are compiled against it and
-//! run under Wine.
+//! The Windows build, for `cargo xtask windows` and the tests of it: where it is, how programs are compiled
+//! against it and run under Wine.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -39,8 +39,8 @@ pub fn wine(program: &Path) -> Command {
     command
 }
 
-/// How `rsl demo --host` and its like start a Windows host. Wine's drive of Unix paths is the current one, so they need
-/// no translation.
+/// How `rsl demo --host` and its like start a Windows host. Wine's drive of Unix paths is the current one, so
+/// they need no translation.
 #[must_use]
 pub fn host_template(program: &Path, first: &str) -> String {
     let script = root().join("compat-tests/toolchain/wine.sh");

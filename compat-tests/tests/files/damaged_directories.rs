@@ -1,5 +1,5 @@
-//! Damaged directories in every version, made here: what a legacy replica does with them, what ours does, and what is
-//! left afterwards for either.
+//! Damaged directories in every version, made here: what a legacy replica does with them, what ours does, and
+//! what is left afterwards for either.
 
 use std::path::Path;
 
@@ -39,8 +39,8 @@ fn member() -> MemberId {
     MemberId::from_number(101)
 }
 
-/// [STOR-5] [STOR-7] [STOR-30] [STOR-37] [STOR-45] [STOR-46] [STOR-47] [STOR-59] [STOR-61] [STOR-62] [STOR-63]: what
-/// was seen with versions 1 and 4 holds for all.
+/// [STOR-5] [STOR-7] [STOR-30] [STOR-37] [STOR-45] [STOR-46] [STOR-47]
+/// [STOR-59] [STOR-61] [STOR-62] [STOR-63]: what was seen with versions 1 and 4 holds for all.
 #[test]
 fn legacy_replicas_end_alike_in_every_version() {
     for version in ProtocolVersion::ALL {
@@ -96,8 +96,8 @@ fn sound_after_our_restart(version: ProtocolVersion) {
     }
 }
 
-/// [HARD-32] [HARD-33] [HARD-367] [STOR-22] [STOR-80] [STOR-81] [STOR-83]: after our restart on any damage the
-/// directory is sound again, for us and for a legacy replica, and nothing is lost twice.
+/// [HARD-32] [HARD-33] [HARD-367] [STOR-22] [STOR-80] [STOR-81] [STOR-83]: after our restart on any damage
+/// the directory is sound again, for us and for a legacy replica, and nothing is lost twice.
 #[test]
 fn a_directory_is_sound_after_our_restart() {
     std::thread::scope(|scope| {
@@ -107,8 +107,8 @@ fn a_directory_is_sound_after_our_restart() {
     });
 }
 
-/// [HARD-32] [HARD-367]: a torn vote of many pages, a restart, shorter records after it. A legacy replica that goes
-/// on in such a file cannot start a second time; after our restart both kinds can.
+/// [HARD-32] [HARD-367]: a torn vote of many pages, a restart, shorter records after it. A legacy replica
+/// that goes on in such a file cannot start a second time; after our restart both kinds can.
 #[test]
 fn a_torn_tail_does_not_come_back() {
     for version in ProtocolVersion::ALL {
@@ -156,8 +156,9 @@ fn put(files: &mut Files, name: &str, at: usize, bytes: &[u8]) {
     files.0.get_mut(name).unwrap()[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-/// [STOR-5] [STOR-11] [STOR-29] [STOR-35] [STOR-45] [HARD-10] [HARD-37] [HARD-38] [HARD-54]: damage that was not
-/// recorded, with the outcome that the procedures give. Where a legacy process ends, ours falls back or fails.
+/// [STOR-5] [STOR-11] [STOR-29] [STOR-35] [STOR-45] [HARD-10] [HARD-37] [HARD-38] [HARD-54]: damage that was
+/// not recorded, with the outcome that the procedures give. Where a legacy process ends, ours falls back or
+/// fails.
 #[test]
 fn damaged_lengths_and_ids_follow_the_procedure() {
     for version in ProtocolVersion::ALL {

@@ -1,5 +1,5 @@
-//! Random damage to a working directory: nothing panics, the plan is what the restart does, and no record that is still
-//! whole is forgotten without a word.
+//! Random damage to a working directory: nothing panics, the plan is what the restart does, and no record
+//! that is still whole is forgotten without a word.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -136,8 +136,8 @@ fn ballot(id: u32) -> Ballot {
     Ballot::new(id, MemberId::from_number(102))
 }
 
-/// A small directory: logs 0, 6 and 13, checkpoints 5 and 12, a change of ballots in each log; with every record, by
-/// log and offset.
+/// A small directory: logs 0, 6 and 13, checkpoints 5 and 12, a change of ballots in each log; with every
+/// record, by log and offset.
 fn base(version: ProtocolVersion) -> (Files, BTreeMap<(String, usize), Record>) {
     let mut files = synthetic::small(version, &[5, 12]);
     let mut records = BTreeMap::new();
@@ -225,7 +225,8 @@ proptest! {
         let planned = inspected(dir.path())["restart"].take();
         match restart(dir.path(), MemberId::from_number(101), version, &members()) {
             Err(error) => {
-                // As below: what the plan starts from may be a log that only the application knows from a checkpoint.
+                // As below: what the plan starts from may be a log that only the application knows from a
+                // checkpoint.
                 let renamed = damages.iter().any(|damage| matches!(damage, Damage::Rename { .. }));
                 let foreign = version < ProtocolVersion::V3 && renamed;
                 prop_assert!(planned["outcome"] == "failed" || foreign, "{:#}", error);
@@ -233,11 +234,13 @@ proptest! {
             Ok((_, restored)) => {
                 prop_assert_eq!(&planned["outcome"], "started", "{}", planned["error"]);
                 let accepted = restored.recovered.accepted.position();
-                // A log of version 1 or 2 that is called a checkpoint is one, of an application that we do not know.
+                // A log of version 1 or 2 that is called a checkpoint is one, of an application that we do
+                // not know.
                 let refused = |note: &Note| matches!(note, Note::CheckpointSkipped { .. }) && note.to_string().contains("application");
                 if !restored.notes.iter().any(refused) {
                     prop_assert_eq!(&planned["maxAcceptedDecree"], accepted.decree.0);
-                    // Only the replica itself knows of a checkpoint, here a log under another name, that it was copied.
+                    // Only the replica itself knows of a checkpoint, here a log under another name, that it
+                    // was copied.
                     let renamed = damages.iter().any(|damage| matches!(damage, Damage::Rename { .. }));
                     let (ballot, promised) = (planned["maxBallot"][0].as_u64(), restored.recovered.promised.id);
                     prop_assert!(

@@ -1,4 +1,5 @@
-//! The runbook and what leads to it: messages and alerts name entries that exist, and the entries quote messages that exist.
+//! The runbook and what leads to it: messages and alerts name entries that exist, and the entries quote
+//! messages that exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Damaged directories: what `rsl inspect` says a legacy replica does with them is what it was seen to do, and what
-//! ours does is the same, unless a clause of the hardening asks for something else.
+//! Damaged directories: what `rsl inspect` says a legacy replica does with them is what it was seen to do,
+//! and what ours does is the same, unless a clause of the hardening asks for something else.
 
 use std::fs;
 use std::path::Path;
@@ -56,12 +56,13 @@ fn recorded(dir: &Path, version: u16) -> Vec<Trial> {
     trials
 }
 
-/// Fields that a status has under the same name in the recorded runs, in our view of a legacy replica and in ours.
+/// Fields that a status has under the same name in the recorded runs, in our view of a legacy replica and in
+/// ours.
 const STATE: [&str; 6] =
     ["seq", "maxAcceptedDecree", "maxAcceptedBallot", "maxBallot", "checkpointedDecree", "configNumber"];
 
-/// Trial: [STOR-5] [STOR-30] [STOR-37] [STOR-45] [STOR-46] [STOR-47] [STOR-59] [STOR-61] [STOR-62] [HARD-33] [HARD-48]
-/// [HARD-57] [HARD-375]: a recorded case.
+/// Trial: [STOR-5] [STOR-30] [STOR-37] [STOR-45] [STOR-46] [STOR-47]
+/// [STOR-59] [STOR-61] [STOR-62] [HARD-33] [HARD-48] [HARD-57] [HARD-375]: a recorded case.
 fn check(case: &Case, recorded: &Value, base: &Files) -> Result<(), Failed> {
     let mut files = base.clone();
     (case.damage)(&mut files);
@@ -75,7 +76,8 @@ fn check(case: &Case, recorded: &Value, base: &Files) -> Result<(), Failed> {
     if restart["outcome"] == "started" { restarts_twice(case, dir.path(), &found, recorded) } else { Ok(()) }
 }
 
-/// A restart for real gives the state that was seen, and a second one the same; so does a roll-back to legacy.
+/// A restart for real gives the state that was seen, and a second one the same; so does a roll-back to
+/// legacy.
 fn restarts_twice(case: &Case, dir: &Path, found: &Value, recorded: &Value) -> Result<(), Failed> {
     let version = found["files"].as_object().into_iter().flatten().find_map(|(_, file)| {
         let version =
@@ -110,7 +112,8 @@ fn restarts_twice(case: &Case, dir: &Path, found: &Value, recorded: &Value) -> R
     Ok(())
 }
 
-/// Trial: [HARD-32] [HARD-367]: the recorded directories that a legacy replica damages further by going on in them.
+/// Trial: [HARD-32] [HARD-367]: the recorded directories that a legacy replica damages further by going on in
+/// them.
 fn torn_tail(path: &Path) -> Result<(), Failed> {
     let runs = json(path)?;
     for run in runs.as_array().filter(|runs| !runs.is_empty()).ok_or("nothing recorded")? {

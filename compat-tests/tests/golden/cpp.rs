@@ -1,5 +1,5 @@
-//! The C++ replay over directories that legacy replicas left behind: the state is that of the exec logs, and the
-//! checkpoint made of it is one of the log's version, which a replica starts from.
+//! The C++ replay over directories that legacy replicas left behind: the state is that of the exec logs, and
+//! the checkpoint made of it is one of the log's version, which a replica starts from.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,9 +49,10 @@ fn content(directory: &Path) -> Result<BTreeMap<String, Vec<u8>>, Failed> {
     Ok(files)
 }
 
-/// Trial: [HARD-549] [HARD-551] [API-127] [API-57] [API-60] [STOR-69] The four-argument Replay over every golden directory:
-/// nothing of it changes; the state is that of the exec logs; the checkpoint has the version of the log and the members
-/// that the history tells; a replica starts from it. What follows a replay is refused or does nothing.
+/// Trial: [HARD-549] [HARD-551] [API-127] [API-57] [API-60] [STOR-69] The four-argument Replay over every
+/// golden directory: nothing of it changes; the state is that of the exec logs; the checkpoint has the
+/// version of the log and the members that the history tells; a replica starts from it. What follows a replay
+/// is refused or does nothing.
 fn replay_to_a_checkpoint(golden: &Path) -> Result<(), Failed> {
     let bin = tempfile::tempdir()?;
     let program = bin.path().join("replay");
@@ -59,8 +60,8 @@ fn replay_to_a_checkpoint(golden: &Path) -> Result<(), Failed> {
     every_directory(golden, || Command::new(&program))
 }
 
-/// Trial: [HARD-549] [HARD-551] [API-127] [API-57] [API-60] [STOR-69] The same under Wine, with the DLL; the start from the
-/// checkpoint that it wrote is the one of this system.
+/// Trial: [HARD-549] [HARD-551] [API-127] [API-57] [API-60] [STOR-69] The same under Wine, with the DLL; the
+/// start from the checkpoint that it wrote is the one of this system.
 fn windows_replay_to_a_checkpoint(golden: &Path) -> Result<(), Failed> {
     let bin = tempfile::tempdir()?;
     let program = bin.path().join("replay.exe");

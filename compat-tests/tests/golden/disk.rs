@@ -1,5 +1,5 @@
-//! `rsl inspect --json` against the manifests of directories that a legacy replica left: every file, every record,
-//! every field that both sides have. Also checkpoints with user data around the block size.
+//! `rsl inspect --json` against the manifests of directories that a legacy replica left: every file, every
+//! record, every field that both sides have. Also checkpoints with user data around the block size.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,8 @@ fn inspected(path: &Path) -> Result<(bool, Value), Failed> {
     Ok((sound, serde_json::from_slice(&out)?))
 }
 
-/// Trial: [STOR-4] [STOR-7] [STOR-10] [STOR-12] [STOR-13] [STOR-32] [STOR-33] [STOR-34] [STOR-38] [STOR-42] [STOR-44]
+/// Trial: [STOR-4] [STOR-7] [STOR-10] [STOR-12] [STOR-13] [STOR-32]
+/// [STOR-33] [STOR-34] [STOR-38] [STOR-42] [STOR-44]
 fn agrees(replica: &Value, path: &Path) -> Result<(), Failed> {
     let (sound, found) = inspected(path)?;
     let expected = replica["files"].as_object().ok_or("no files in the manifest")?;
@@ -100,8 +101,8 @@ fn agrees(replica: &Value, path: &Path) -> Result<(), Failed> {
     summary(&problems)
 }
 
-/// Trial: [STOR-59] [STOR-60] [XFER-44] [XFER-45]: after our restart on a copy the state is the one that was executed
-/// through that decree, and a second restart finds the same.
+/// Trial: [STOR-59] [STOR-60] [XFER-44] [XFER-45]: after our restart on a copy the state is the one that was
+/// executed through that decree, and a second restart finds the same.
 fn restarts(replica: &Path) -> Result<(), Failed> {
     let copy = tempfile::tempdir()?;
     Files::read(replica)?.write(copy.path())?;

@@ -1,4 +1,5 @@
-//! The sockets against golden data: the probes of live legacy replicas, sent to our packet service and learn port.
+//! The sockets against golden data: the probes of live legacy replicas, sent to our packet service and learn
+//! port.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -204,8 +205,8 @@ fn learn_port(dir: &Path) -> Result<(), Failed> {
         let answer = ask(server.local_address(), &request(name, version)?)?;
         let took = started.elapsed();
         done += 1;
-        // The first number is the length of the answer; the vote streams of the probed replicas had lengths of their
-        // own, ours has 4608 bytes.
+        // The first number is the length of the answer; the vote streams of the probed replicas had lengths
+        // of their own, ours has 4608 bytes.
         let length =
             result.as_array().and_then(|list| list.iter().find_map(Value::as_u64)).ok_or("no length")?;
         let expected = if name.starts_with("FetchVotes decree 2") || name.contains("message checksum") {

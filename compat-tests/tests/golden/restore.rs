@@ -1,6 +1,6 @@
-//! Directories that a legacy replica left behind, restored by ours: the state is that of the exec logs, the accepted
-//! vote that of the last record, and what we append and save is there at the next start. Checkpoints with user data of
-//! edge lengths are read and written again.
+//! Directories that a legacy replica left behind, restored by ours: the state is that of the exec logs, the
+//! accepted vote that of the last record, and what we append and save is there at the next start. Checkpoints
+//! with user data of edge lengths are read and written again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -179,8 +179,8 @@ fn vote(version: ProtocolVersion, member: MemberId, decree: Decree, ballot: Ball
     Ok(Vote::new(header, &VoteContent { requests, ..VoteContent::default() })?)
 }
 
-/// Replay mode to every decree comes to the state of the exec logs and leaves the files alone; the state written as
-/// another checkpoint restores to itself.
+/// Replay mode to every decree comes to the state of the exec logs and leaves the files alone; the state
+/// written as another checkpoint restores to itself.
 /// Trial: [XFER-51] [STOR-66] [STOR-67] [STOR-68] [STOR-69] [STOR-70] [HARD-43] [HARD-382] [API-57]
 fn replays(replica: &Path) -> Result<(), Failed> {
     let scene = Scene::new(replica)?;
@@ -221,8 +221,8 @@ fn replays(replica: &Path) -> Result<(), Failed> {
     require(recovered.accepted.ballot() == replayed.next_vote.ballot(), "the newest vote goes with it")
 }
 
-/// Every checkpoint verifies; its header says the same when we encode it; and a copy over the learn protocol is the
-/// file itself up to what is undefined.
+/// Every checkpoint verifies; its header says the same when we encode it; and a copy over the learn protocol
+/// is the file itself up to what is undefined.
 /// Trial: [STOR-32] [STOR-33] [STOR-34] [STOR-36] [STOR-46] [STOR-53] [XFER-23]
 fn checkpoints(replica: &Path) -> Result<(), Failed> {
     let scene = Scene::new(replica)?;
@@ -255,8 +255,8 @@ fn checkpoints(replica: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Trial: [STOR-38] [STOR-41] [STOR-42] [STOR-44] [STOR-45] [STOR-47] [STOR-76] [STOR-78]: user data around the block
-/// size is read, and what we write of it has the same body.
+/// Trial: [STOR-38] [STOR-41] [STOR-42] [STOR-44] [STOR-45] [STOR-47] [STOR-76] [STOR-78]: user data around
+/// the block size is read, and what we write of it has the same body.
 fn edges(dir: &Path) -> Result<(), Failed> {
     let manifest: Value = serde_json::from_slice(&fs::read(dir.join("manifest.json"))?)?;
     let mut checked = 0;

@@ -1,7 +1,8 @@
-//! The five managed programs of the legacy source tree, compiled unchanged against our assembly and run on mono.
+//! The five managed programs of the legacy source tree, compiled unchanged against our assembly and run on
+//! mono.
 //!
-//! They are not part of this repository: `RSL_LEGACY_SOURCE` names a checkout of the legacy source. Without it, the
-//! tests count as ignored.
+//! They are not part of this repository: `RSL_LEGACY_SOURCE` names a checkout of the legacy source. Without
+//! it, the tests count as ignored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -125,8 +126,8 @@ fn wait(what: &str, mut done: impl FnMut() -> Result<bool, Failed>) -> Result<()
     Ok(())
 }
 
-/// Trial: [NET-43] [NET-39] [CABI-46] SampleApp and TestLib: three machines per process, in three AppDomains one after the other;
-/// every request and read comes back as the program expects it.
+/// Trial: [NET-43] [NET-39] [CABI-46] SampleApp and TestLib: three machines per process, in three AppDomains
+/// one after the other; every request and read comes back as the program expects it.
 fn sample_app(sources: &Path) -> Result<(), Failed> {
     let printed = Program::compile(sources, "SampleApp", true)?.start("log", &[])?.end()?;
     let count = |line: &str| printed.lines().filter(|found| found.trim() == line).count();
@@ -138,7 +139,8 @@ fn sample_app(sources: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Trial: [NET-43] [NET-27] StressApp: 25 machines in a process, evicted, unloaded and initialised again under load.
+/// Trial: [NET-43] [NET-27] StressApp: 25 machines in a process, evicted, unloaded and initialised again
+/// under load.
 fn stress_app(sources: &Path) -> Result<(), Failed> {
     let program = Program::compile(sources, "StressApp", true)?;
     let printed = program.start("log", &["/UnloadStress".to_owned()])?.end()?;

@@ -32,8 +32,8 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials
 }
 
-/// Trial: each host is killed under load, copies a checkpoint of another one, leads, drops a member and takes it back.
-/// All execute the same history.
+/// Trial: each host is killed under load, copies a checkpoint of another one, leads, drops a member and takes
+/// it back. All execute the same history.
 fn three_languages(version: u16, tls: bool) -> Result<(), Failed> {
     let dir = tempfile::Builder::new().prefix("rsl-three-").tempdir()?;
     let mut set = Set::start(version, tls, dir.path())?;
@@ -233,7 +233,8 @@ impl Set {
         let mut asked: Option<Instant> = None;
         self.until("the new configuration", |set| {
             let all: Vec<Value> = to.iter().map(|place| set.status(*place).unwrap_or_default()).collect();
-            // A primary that has just lost its office refuses, or does not bring it to an end: the next one is asked.
+            // A primary that has just lost its office refuses, or does not bring it to an end: the next one
+            // is asked.
             let arrived = all.iter().any(|status| number(status) >= wanted);
             if !arrived && asked.is_none_or(|at| at.elapsed() > Duration::from_secs(15)) {
                 let primary = set.primary()?;

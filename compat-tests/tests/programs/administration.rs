@@ -1,5 +1,6 @@
-//! An operator runs a set under load with `rsl` commands alone: it grows from one member to five and shrinks to three, hands over,
-//! and is restored from a backup. Every acknowledged request is executed once, in the order of the answers.
+//! An operator runs a set under load with `rsl` commands alone: it grows from one member to five and shrinks
+//! to three, hands over, and is restored from a backup. Every acknowledged request is executed once, in the
+//! order of the answers.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -375,8 +376,8 @@ impl Set {
         serves(self);
     }
 
-    /// All replicas tell one history. It has each request at most once, and each acknowledged one after all that were answered
-    /// before it began.
+    /// All replicas tell one history. It has each request at most once, and each acknowledged one after all
+    /// that were answered before it began.
     fn check(&self, calls: &[Call]) {
         let mut history = History::default();
         for host in self.cluster.hosts() {

@@ -1,4 +1,5 @@
-//! The C ABI as a C program sees it: the header, the exported symbols, the layouts, and programs in C against the library.
+//! The C ABI as a C program sees it: the header, the exported symbols, the layouts, and programs in C against
+//! the library.
 
 #![cfg(unix)]
 
@@ -28,8 +29,8 @@ fn output(program: &Path, words: &[&str]) -> (Output, String) {
     (output, text)
 }
 
-/// [CABI-2] [CABI-30] The committed header is the one that the code says, and compiles alone as C and as C++ with every
-/// compiler found here.
+/// [CABI-2] [CABI-30] The committed header is the one that the code says, and compiles alone as C and as C++
+/// with every compiler found here.
 #[test]
 fn the_header_is_up_to_date_and_compiles() {
     let committed = std::fs::read_to_string(compat_tests::c_header::path()).unwrap();
@@ -80,7 +81,8 @@ fn the_libraries_hold_no_simulator_and_no_model() {
     assert!(!packages.contains("legacy-model") && !packages.contains("rsl-sim"), "{packages}");
 }
 
-/// [CABI-7] [CABI-9] [API-8] Sizes and offsets, as the C compiler sees them, are frozen; the library has the same sizes.
+/// [CABI-7] [CABI-9] [API-8] Sizes and offsets, as the C compiler sees them, are frozen; the library has the
+/// same sizes.
 #[test]
 fn struct_layouts() {
     let (done, text) = output(&program("layout"), &[]);
@@ -89,19 +91,21 @@ fn struct_layouts() {
     insta::assert_snapshot!("layouts", text);
 }
 
-/// [CABI-3] [CABI-5] [CABI-6] [CABI-10] [CABI-16] [CABI-17] [CABI-32] [CABI-38] [CABI-39] [CABI-40] [CABI-41] [API-45]
-/// [HARD-541] [HARD-505] NULL for every pointer, sizes that cannot be, numbers out of range: the documented code, and
-/// nothing happens.
+/// [CABI-3] [CABI-5] [CABI-6] [CABI-10] [CABI-16] [CABI-17] [CABI-32]
+/// [CABI-38] [CABI-39] [CABI-40] [CABI-41] [API-45] [HARD-541] [HARD-505] NULL for every pointer, sizes that
+/// cannot be, numbers out of range: the documented code, and nothing happens.
 #[test]
 fn wrong_arguments_are_refused() {
     let (done, text) = output(&program("arguments"), &[]);
     assert!(done.status.success() && done.stdout == b"done\n", "{text}");
 }
 
-/// [CABI-12] [CABI-13] [CABI-15] [CABI-18] [CABI-20] [CABI-21] [CABI-22] [CABI-31] [CABI-33] [CABI-34] [CABI-35]
-/// [CABI-36] [CABI-42] [API-32] [API-33] [API-34] [API-37] [API-38] [API-40] [API-41] [API-42] [API-55] [API-56]
-/// [API-64] [API-65] [API-69] [API-107] [HARD-528] [HARD-533] [HARD-534] [HARD-542] [HARD-543] [HARD-545] [HARD-546]
-/// [HARD-555] [HARD-560] [HARD-562] A sole member through its whole life, with the shared library.
+/// [CABI-12] [CABI-13] [CABI-15] [CABI-18] [CABI-20] [CABI-21] [CABI-22]
+/// [CABI-31] [CABI-33] [CABI-34] [CABI-35] [CABI-36] [CABI-42] [API-32]
+/// [API-33] [API-34] [API-37] [API-38] [API-40] [API-41] [API-42]
+/// [API-55] [API-56] [API-64] [API-65] [API-69] [API-107] [HARD-528]
+/// [HARD-533] [HARD-534] [HARD-542] [HARD-543] [HARD-545] [HARD-546] [HARD-555] [HARD-560] [HARD-562] A sole
+/// member through its whole life, with the shared library.
 #[test]
 fn a_sole_member_lives_and_comes_back() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,8 +146,8 @@ fn end_with(way: &str, panic_thread: &str) -> (Option<i32>, String) {
     (done.status.code(), stdout)
 }
 
-/// [CABI-25] [API-118] [API-116] The fatal path: log, notification, line, policy, exit code 1; the policy cannot stop it.
-/// Without dumps it aborts.
+/// [CABI-25] [API-118] [API-116] The fatal path: log, notification, line, policy, exit code 1; the policy
+/// cannot stop it. Without dumps it aborts.
 #[test]
 fn the_fatal_path_is_told_and_ends_with_1() {
     let told = "log level=5 title=on purpose\nnotify level=5 id=1 title=on purpose message=NULL\n\
@@ -159,8 +163,8 @@ fn misuse_of_handles_is_fatal() {
     assert!(code == Some(1) && text.contains("it was released"), "{code:?} {text}");
 }
 
-/// [CABI-26] [API-55] [API-56] [API-117] [HARD-576] Without threads of its own, an application that unloads ends with 0,
-/// also from inside a callback; the exit policy can keep the process.
+/// [CABI-26] [API-55] [API-56] [API-117] [HARD-576] Without threads of its own, an application that unloads
+/// ends with 0, also from inside a callback; the exit policy can keep the process.
 #[test]
 fn an_unload_ends_the_process_unless_the_policy_says_no() {
     for way in ["unload", "unload-inside"] {
@@ -180,8 +184,8 @@ fn a_refused_start_is_notified() {
     assert!(text.contains("log level=4 title=Could not load config\n"), "{text}");
 }
 
-/// [CABI-21] [HARD-548] 24 threads on one handle, beside machines that come and go: nothing is lost, every cookie
-/// comes back once.
+/// [CABI-21] [HARD-548] 24 threads on one handle, beside machines that come and go: nothing is lost, every
+/// cookie comes back once.
 #[test]
 fn many_threads_on_one_handle() {
     let dir = tempfile::tempdir().unwrap();
@@ -190,8 +194,8 @@ fn many_threads_on_one_handle() {
     assert!(done.status.success() && done.stdout == b"done\n", "{text}");
 }
 
-/// [CABI-24] [CABI-45] A panic in any thread of the library takes the fatal path: log entry, notification, line, exit policy,
-/// exit code 1. (The thread of a transfer: `cpp_api`.)
+/// [CABI-24] [CABI-45] A panic in any thread of the library takes the fatal path: log entry, notification,
+/// line, exit policy, exit code 1. (The thread of a transfer: `cpp_api`.)
 #[test]
 fn a_panic_in_any_thread_is_fatal() {
     for thread in [
@@ -216,7 +220,8 @@ fn a_panic_in_any_thread_is_fatal() {
     }
 }
 
-/// [CABI-24] Every exported function is one that cannot panic, or runs its body behind the guard that catches.
+/// [CABI-24] Every exported function is one that cannot panic, or runs its body behind the guard that
+/// catches.
 #[test]
 fn every_exported_function_is_guarded() {
     // Numbers in, numbers out.
@@ -268,8 +273,8 @@ fn lives(rounds: u32) {
     assert!(done.status.success() && done.stdout == b"done\n", "{text}");
 }
 
-/// [CABI-14] [CABI-23] [CABI-27] Machines come and go: threads, files and memory of the process stay as they were. The library
-/// changes no signal handler; a child that executes another program inherits nothing of it.
+/// [CABI-14] [CABI-23] [CABI-27] Machines come and go: threads, files and memory of the process stay as they
+/// were. The library changes no signal handler; a child that executes another program inherits nothing of it.
 #[cfg(target_os = "linux")]
 #[test]
 fn nothing_stays_behind_a_machine() {
@@ -349,8 +354,8 @@ fn declarations(text: &str) -> Vec<String> {
     found
 }
 
-/// [CABI-8] Whatever version 1.0 declared is still there: functions and constants as they were, structs with more fields at
-/// their end at most. A program compiled for 1.0 runs on this library.
+/// [CABI-8] Whatever version 1.0 declared is still there: functions and constants as they were, structs with
+/// more fields at their end at most. A program compiled for 1.0 runs on this library.
 #[test]
 fn the_interface_only_grows() {
     let old = root().join("compat-tests/c/abi-1.0.h");

@@ -1,5 +1,5 @@
-//! The C++ headers as services use them: programs that use every public member, the ways a process ends, and the C++ host
-//! under the conformance script.
+//! The C++ headers as services use them: programs that use every public member, the ways a process ends, and
+//! the C++ host under the conformance script.
 
 #![cfg(unix)]
 
@@ -48,8 +48,9 @@ fn succeeds(program: &Path, words: &[&str]) {
     assert!(done.status.success() && done.stdout.ends_with(b"done\n"), "{:?}: {text}", done.status);
 }
 
-/// [API-1] [API-2] Every header compiles alone, with every compiler found here as the oldest and the newest C++; every test
-/// program as the newest, too: no warning, no extension. Test programs are built as C++11 where they are run.
+/// [API-1] [API-2] Every header compiles alone, with every compiler found here as the oldest and the newest
+/// C++; every test program as the newest, too: no warning, no extension. Test programs are built as C++11
+/// where they are run.
 #[test]
 fn headers_and_programs_compile() {
     headers_compile(&[11, 20]);
@@ -101,8 +102,8 @@ fn programs_compile(build: &Build) {
     programs.iter().for_each(|name| run(build.command().arg("-fsyntax-only").arg(source(name))).unwrap());
 }
 
-/// [API-1] [API-3] A DWORD has 32 bits unless the program asks for 64, and both widths take byte counts; `rsl.h` brings
-/// `string` and `vector`.
+/// [API-1] [API-3] A DWORD has 32 bits unless the program asks for 64, and both widths take byte counts;
+/// `rsl.h` brings `string` and `vector`.
 #[test]
 fn a_program_chooses_the_width_of_dword() {
     for (define, bytes) in [("-DUNUSED", 4), ("-DRSL_DWORD_64", 8)] {
@@ -121,20 +122,24 @@ fn a_program_chooses_the_width_of_dword() {
     }
 }
 
-/// [API-3] [API-4] [API-5] [API-7] [API-8] [API-9] [API-10] [API-15] [API-16] [API-19] [API-20] [API-21] [API-23] [API-45]
-/// [HARD-503] [HARD-508] [HARD-509] [HARD-513] [HARD-514] [HARD-515] [HARD-524] [HARD-531] [HARD-532] The classes that hold
-/// values, in two objects linked together.
+/// [API-3] [API-4] [API-5] [API-7] [API-8] [API-9] [API-10] [API-15]
+/// [API-16] [API-19] [API-20] [API-21] [API-23] [API-45] [HARD-503]
+/// [HARD-508] [HARD-509] [HARD-513] [HARD-514] [HARD-515] [HARD-524] [HARD-531] [HARD-532] The classes that
+/// hold values, in two objects linked together.
 #[test]
 fn values_are_those_of_the_legacy_header() {
     succeeds(&program("values", &["values.cc", "second.cc"]), &[]);
 }
 
 /// [API-17] [API-28] [API-29] [API-31] [API-46] [API-51] [API-53] [API-54] [API-55]
-/// [API-56] [API-59] [API-64] [API-65] [API-69] [API-70] [API-71] [API-74] [API-75] [API-79] [API-80] [API-87]
-/// [API-77] [API-88] [API-89] [API-90] [API-93] [API-97] [API-98] [API-101] [API-105] [API-106] [API-107]
-/// [API-108] [HARD-511] [HARD-352] [HARD-516] [HARD-523] [HARD-525] [HARD-534] [HARD-541] [HARD-542] [HARD-543] [HARD-545] [HARD-546]
-/// [HARD-552] [HARD-555] [HARD-560] [HARD-562] [HARD-564] [HARD-566] [HARD-572] [HARD-576] Every public member of the state
-/// machine, through its whole life.
+/// [API-56] [API-59] [API-64] [API-65] [API-69] [API-70] [API-71]
+/// [API-74] [API-75] [API-79] [API-80] [API-87] [API-77] [API-88]
+/// [API-89] [API-90] [API-93] [API-97] [API-98] [API-101] [API-105]
+/// [API-106] [API-107] [API-108] [HARD-511] [HARD-352] [HARD-516]
+/// [HARD-523] [HARD-525] [HARD-534] [HARD-541] [HARD-542] [HARD-543]
+/// [HARD-545] [HARD-546] [HARD-552] [HARD-555] [HARD-560] [HARD-562]
+/// [HARD-564] [HARD-566] [HARD-572] [HARD-576] Every public member of the state machine, through its whole
+/// life.
 #[test]
 fn a_service_uses_every_member_of_the_state_machine() {
     let dir = tempfile::tempdir().unwrap();
@@ -145,8 +150,9 @@ fn a_service_uses_every_member_of_the_state_machine() {
     );
 }
 
-/// [API-43] [API-44] [CABI-37] [STOR-71] [STOR-72] [STOR-73] [HARD-537] [HARD-538] [HARD-539] [HARD-540] [HARD-55] [HARD-60]
-/// Checkpoints are made, their members replaced, and migrated up and down; nothing is left behind.
+/// [API-43] [API-44] [CABI-37] [STOR-71] [STOR-72] [STOR-73] [HARD-537]
+/// [HARD-538] [HARD-539] [HARD-540] [HARD-55] [HARD-60] Checkpoints are made, their members replaced, and
+/// migrated up and down; nothing is left behind.
 #[test]
 fn checkpoint_utilities() {
     let dir = tempfile::tempdir().unwrap();
@@ -187,9 +193,9 @@ fn checkpoint_utilities() {
     assert!(fifth.next_vote.is_empty() && fifth.next_vote.checksum_is_valid() && next.checksum != 0);
 }
 
-/// [API-33] [API-34] [API-35] [API-36] [API-37] [API-38] [API-39] [API-40] [API-41] [API-42] [HARD-527] [HARD-528] [HARD-529]
-/// [HARD-530] [HARD-531] [HARD-533] [HARD-536] Streams over several blocks, in versions with and without them; damage is
-/// found by every way to the block.
+/// [API-33] [API-34] [API-35] [API-36] [API-37] [API-38] [API-39]
+/// [API-40] [API-41] [API-42] [HARD-527] [HARD-528] [HARD-529] [HARD-530] [HARD-531] [HARD-533] [HARD-536]
+/// Streams over several blocks, in versions with and without them; damage is found by every way to the block.
 #[test]
 fn checkpoint_streams() {
     let dir = tempfile::tempdir().unwrap();
@@ -204,22 +210,23 @@ fn answers(part: &str) {
     succeeds(PROGRAM.get_or_init(|| program("answers", &["answers.cc"])), &words);
 }
 
-/// [API-17] [API-28] [API-94] [API-104] [HARD-523] Every field of a node comes back where legacy keeps it; the primary has the
-/// address in use; the node and cookie of a callback stay valid; a short array of health gets the peers.
+/// [API-17] [API-28] [API-94] [API-104] [HARD-523] Every field of a node comes back where legacy keeps it;
+/// the primary has the address in use; the node and cookie of a callback stay valid; a short array of health
+/// gets the peers.
 #[test]
 fn nodes_come_back_as_with_legacy() {
     answers("nodes");
 }
 
-/// [API-101] [API-104] [HARD-566] The checkpoint of a bootstrap can be copied; a member without an election delay takes over,
-/// and the old primary names a primary meanwhile.
+/// [API-101] [API-104] [HARD-566] The checkpoint of a bootstrap can be copied; a member without an election
+/// delay takes over, and the old primary names a primary meanwhile.
 #[test]
 fn a_member_without_delay_takes_over() {
     answers("succession");
 }
 
-/// [API-93] [API-104] [HARD-68] [HARD-573] What a service sees during a restore and a replay; it may refuse every checkpoint; a
-/// member set that an operator has changed by one bit counts.
+/// [API-93] [API-104] [HARD-68] [HARD-573] What a service sees during a restore and a replay; it may refuse
+/// every checkpoint; a member set that an operator has changed by one bit counts.
 #[test]
 fn answers_during_a_restore() {
     answers("restore");
@@ -231,8 +238,8 @@ fn requests_belong_to_the_service() {
     answers("requests");
 }
 
-/// [API-25] [API-46] [HARD-506] [HARD-516] Backslashes, other encodings and percent signs in paths; a failed start names the
-/// directory, with a title that stays valid.
+/// [API-25] [API-46] [HARD-506] [HARD-516] Backslashes, other encodings and percent signs in paths; a failed
+/// start names the directory, with a title that stays valid.
 #[test]
 fn paths_are_read_as_legacy_reads_them() {
     answers("paths");
@@ -248,8 +255,8 @@ fn ten_rings_in_one_process() {
     succeeds(&program("rings", &["rings.cc"]), &words);
 }
 
-/// [CABI-47] [CABI-48] [CABI-49] [CABI-50] A new service in a set of three, with its state on disk: writes at a secondary, a
-/// fail-over, a restart, a wiped store, and a disk that fails.
+/// [CABI-47] [CABI-48] [CABI-49] [CABI-50] A new service in a set of three, with its state on disk: writes at
+/// a secondary, a fail-over, a restart, a wiped store, and a disk that fails.
 #[test]
 fn a_new_service_writes_anywhere_and_keeps_its_state_on_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -257,7 +264,8 @@ fn a_new_service_writes_anywhere_and_keeps_its_state_on_disk() {
     succeeds(&program("new_service", &["new_service.cc"]), &words);
 }
 
-/// [CABI-52] [CABI-53] [CABI-54] [CABI-55] [CABI-57] The warnings of a start, an exception after a full disk, and vouching.
+/// [CABI-52] [CABI-53] [CABI-54] [CABI-55] [CABI-57] The warnings of a start, an exception after a full disk,
+/// and vouching.
 #[test]
 fn a_ported_service_is_warned_and_survives_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -283,22 +291,23 @@ fn rule_with(name: &str, ports: usize, panic_thread: &str) -> (Option<i32>, Stri
     (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// [API-13] [API-120] EnableListenOnAllIPs holds for the process and for what is initialised after it; there is no way
-/// back. A machine that ran before keeps its address.
+/// [API-13] [API-120] EnableListenOnAllIPs holds for the process and for what is initialised after it; there
+/// is no way back. A machine that ran before keeps its address.
 #[test]
 fn listening_on_all_addresses_is_for_later_machines() {
     assert_eq!(rule("listen", 3), (Some(0), "done\n".to_owned()));
 }
 
-/// [HARD-535] [HARD-575] [HARD-574] [API-119] A checkpoint that cannot be written, whose error the service ignores, and one
-/// that does not verify: deleted, reported as an Alert, and the process continues with the one before. No assertion.
+/// [HARD-535] [HARD-575] [HARD-574] [API-119] A checkpoint that cannot be written, whose error the service
+/// ignores, and one that does not verify: deleted, reported as an Alert, and the process continues with the
+/// one before. No assertion.
 #[test]
 fn a_failed_checkpoint_is_reported_and_survived() {
     assert_eq!(rule("disks", 1), (Some(0), "done\n".to_owned()));
 }
 
-/// [API-102] [API-117] A replica that cannot catch up from logs copies a checkpoint, says so with a NULL cookie, shuts down
-/// and ends the process with 0.
+/// [API-102] [API-117] A replica that cannot catch up from logs copies a checkpoint, says so with a NULL
+/// cookie, shuts down and ends the process with 0.
 #[test]
 fn catching_up_by_a_checkpoint_ends_the_process() {
     let told = "StateCopied seq .codex NULL\nShutDown 3\n".to_owned();
@@ -315,8 +324,8 @@ fn a_panic_in_a_transfer_is_fatal() {
     );
 }
 
-/// [CABI-43] Cookies under random requests, moving leadership and unloads: each that was taken comes back once, none after
-/// ShutDown.
+/// [CABI-43] Cookies under random requests, moving leadership and unloads: each that was taken comes back
+/// once, none after ShutDown.
 #[test]
 fn every_cookie_comes_back_once() {
     let program = program("cookies", &["cookies.cc"]);
@@ -328,9 +337,9 @@ fn every_cookie_comes_back_once() {
     }
 }
 
-/// [CABI-26] [HARD-380] [PROTO-169] [DEC-3] [DEC-13] [DEC-14] With the switch, or where the exit policy wants the process to live, a
-/// primary that relinquishes restarts in place: NotifyStatus(false), LoadState, no ShutDown. Who accepts all messages is
-/// not asked about them.
+/// [CABI-26] [HARD-380] [PROTO-169] [DEC-3] [DEC-13] [DEC-14] With the switch, or where the exit policy wants
+/// the process to live, a primary that relinquishes restarts in place: NotifyStatus(false), LoadState, no
+/// ShutDown. Who accepts all messages is not asked about them.
 #[test]
 fn a_machine_goes_on_in_place() {
     for way in ["reload", "keep"] {
@@ -347,8 +356,8 @@ fn end(way: &str) -> (Option<i32>, String) {
     (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// [API-6] [API-112] [API-113] [API-114] [API-118] [HARD-510] [HARD-577] [HARD-580] [CABI-19] What no service can
-/// go on after: an exception on a thread of the library, an index out of range. The entry names it, both
+/// [API-6] [API-112] [API-113] [API-114] [API-118] [HARD-510] [HARD-577] [HARD-580] [CABI-19] What no service
+/// can go on after: an exception on a thread of the library, an index out of range. The entry names it, both
 /// callbacks are notified, the exit code is 1.
 #[test]
 fn what_is_fatal_is_told_and_ends_with_1() {
@@ -366,8 +375,8 @@ fn what_is_fatal_is_told_and_ends_with_1() {
     }
 }
 
-/// [API-55] [API-117] [API-11] [API-14] [HARD-502] An unload without a spawn routine ends the process with 0; a program may
-/// end while a machine runs; logging may be over before a machine starts.
+/// [API-55] [API-117] [API-11] [API-14] [HARD-502] An unload without a spawn routine ends the process with 0;
+/// a program may end while a machine runs; logging may be over before a machine starts.
 #[test]
 fn orderly_ends() {
     assert_eq!(end("unload"), (Some(0), String::new()));
@@ -375,7 +384,8 @@ fn orderly_ends() {
     assert_eq!(end("no init"), (Some(7), "running\n".to_owned()));
 }
 
-/// [HARD-581] Without `RSLInit` entries go to standard error, whose reader may be gone, or whose disk may be full.
+/// [HARD-581] Without `RSLInit` entries go to standard error, whose reader may be gone, or whose disk may be
+/// full.
 #[test]
 fn log_entries_need_no_reader() {
     let (reader, writer) = std::io::pipe().unwrap();
@@ -391,7 +401,8 @@ fn log_entries_need_no_reader() {
     }
 }
 
-/// [API-46] [HARD-516] [HARD-521] A start that is refused says so; who asked for TLS never gets plaintext [DEC-7].
+/// [API-46] [HARD-516] [HARD-521] A start that is refused says so; who asked for TLS never gets
+/// plaintext [DEC-7].
 #[test]
 fn refused_starts() {
     let (code, text) = end("tls");
@@ -424,8 +435,8 @@ fn rsl(words: &[&str]) {
     run(Command::new(native::rsl().unwrap()).args(words)).unwrap();
 }
 
-/// The C++ host follows the host contract, alone and in sets of three; it takes over from the Rust host one replica at a
-/// time and gives back, each on its own directory.
+/// The C++ host follows the host contract, alone and in sets of three; it takes over from the Rust host one
+/// replica at a time and gives back, each on its own directory.
 #[test]
 fn the_cpp_host_conforms_and_takes_part_in_an_upgrade() {
     let host = cpp_host();
@@ -435,7 +446,8 @@ fn the_cpp_host_conforms_and_takes_part_in_an_upgrade() {
     }
 }
 
-/// Rust and C++ replicas in one set: kills, a checkpoint, bootstrap, growth; the states are the same and nothing is lost.
+/// Rust and C++ replicas in one set: kills, a checkpoint, bootstrap, growth; the states are the same and
+/// nothing is lost.
 #[test]
 fn rust_and_cpp_replicas_agree() {
     agree_with_kills(&["2", "6"]);
@@ -463,8 +475,8 @@ fn scenarios(names: &[&str]) {
     }
 }
 
-/// [CABI-46] The samples do what their first lines say: key-value store and counters with a restart, a set that is bootstrapped and
-/// changed.
+/// [CABI-46] The samples do what their first lines say: key-value store and counters with a restart, a set
+/// that is bootstrapped and changed.
 #[test]
 fn samples_work() {
     build_programs(false).unwrap();

@@ -1,4 +1,5 @@
-//! `rsl_replicated.h` as services use it: its tests under ASan and UBSan, the states that it must refuse, and its sample.
+//! `rsl_replicated.h` as services use it: its tests under ASan and UBSan, the states that it must refuse, and
+//! its sample.
 
 #![cfg(unix)]
 
@@ -73,7 +74,8 @@ tests! {
     a_directory_of_the_first_serialize_opens: "kept",
 }
 
-/// The tests use every member of the header, beside `rsl.h`. `cargo xtask windows --only headers` gives them to mingw.
+/// The tests use every member of the header, beside `rsl.h`. `cargo xtask windows --only headers` gives them
+/// to mingw.
 fn compile(year: u8, first_compiler: usize) {
     let language = Language::Cpp(year);
     for compiler in language.compilers().into_iter().skip(first_compiler) {

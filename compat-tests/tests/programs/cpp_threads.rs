@@ -1,5 +1,5 @@
-//! What a C++ service sees of threads: where its callbacks run, what they may call, and how machines end. The rules are in
-//! `cpp/tests/threads.cc`.
+//! What a C++ service sees of threads: where its callbacks run, what they may call, and how machines end. The
+//! rules are in `cpp/tests/threads.cc`.
 
 #![cfg(target_os = "linux")]
 
@@ -40,7 +40,8 @@ fn callbacks_run_on_the_threads_of_legacy() {
     holds(&["own threads", "main thread", "stack", "bootstrap", "unloading thread"]);
 }
 
-/// [API-107] [CABI-20] [HARD-572] [HARD-546] [API-99] A callback may do everything with another machine, and with its own one all but start it.
+/// [API-107] [CABI-20] [HARD-572] [HARD-546] [API-99] A callback may do everything with another machine, and
+/// with its own one all but start it.
 #[test]
 fn callbacks_may_call_what_they_may_in_legacy() {
     holds(&[
@@ -58,13 +59,15 @@ fn a_promotion_that_hangs_is_overtaken() {
     holds(&["hanging promotion"]);
 }
 
-/// [HARD-577] An exception reaches the caller on whose thread the callback runs, and the machine can start again.
+/// [HARD-577] An exception reaches the caller on whose thread the callback runs, and the machine can start
+/// again.
 #[test]
 fn exceptions_reach_the_caller() {
     holds(&["exceptions"]);
 }
 
-/// [HARD-544] [API-55] A machine may be destroyed while it runs, and in ShutDown. The library's own exit runs no destructor.
+/// [HARD-544] [API-55] A machine may be destroyed while it runs, and in ShutDown. The library's own exit runs
+/// no destructor.
 #[test]
 fn machines_and_processes_end_as_in_legacy() {
     holds(&["deleted", "global at return", "end without destructors"]);

@@ -1,5 +1,5 @@
-//! The examples that are projects of their own: they compile, and the HTTP store survives its leader. It takes the ports that
-//! its page names, and a while to compile, so `cargo xtask nightly` runs this.
+//! The examples that are projects of their own: they compile, and the HTTP store survives its leader. It
+//! takes the ports that its page names, and a while to compile, so `cargo xtask nightly` runs this.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -134,7 +134,8 @@ fn the_job_queue_passes_its_tests() {
     cargo("test", "job-queue");
 }
 
-/// Their input stays open, as in a terminal. The HTTP store has its own test, because it would need the same ports.
+/// Their input stays open, as in a terminal. The HTTP store has its own test, because it would need the same
+/// ports.
 #[test]
 #[cfg(unix)]
 #[ignore = "long: compiles SQLite"]

@@ -1,4 +1,5 @@
-//! The library as a guest in a service's process: it raises no signal, limits its memory, and keeps names as text.
+//! The library as a guest in a service's process: it raises no signal, limits its memory, and keeps names as
+//! text.
 
 #![cfg(target_os = "linux")]
 

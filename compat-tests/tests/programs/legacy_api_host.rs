@@ -1,4 +1,5 @@
-//! The C++ host as a team builds it against its legacy library: with the public API alone, and so without the private fields.
+//! The C++ host as a team builds it against its legacy library: with the public API alone, and so without the
+//! private fields.
 
 #![cfg(unix)]
 
@@ -45,7 +46,8 @@ fn it_is_the_old_host_of_a_rehearsal_and_its_ballot_is_not_checked() {
     assert_eq!(promises["not_checked"], json!(["the ballot after a start: the old host reports none"]));
 }
 
-/// These plans wait for a configuration, for a version, and for the successor of a primary that still claims its role.
+/// These plans wait for a configuration, for a version, and for the successor of a primary that still claims
+/// its role.
 #[test]
 fn plans_do_not_wait_for_private_fields() {
     for plan in ["replica-sets", "versions", "partitioned-primary"] {

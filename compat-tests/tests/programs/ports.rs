@@ -16,7 +16,8 @@ pub(crate) fn free_port() -> String {
     port
 }
 
-/// One of the samples brings its ports with it: they are kept from all other tests as long as this process lives.
+/// One of the samples brings its ports with it: they are kept from all other tests as long as this process
+/// lives.
 fn keep_ports_of_samples() {
     static KEPT: OnceLock<[PortLease; 4]> = OnceLock::new();
     let patience = Duration::from_secs(120);

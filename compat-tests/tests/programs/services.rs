@@ -1,5 +1,5 @@
-//! What services are written like compiles against the C++ headers, with every compiler found here. `cargo xtask windows`
-//! checks the same sources for Windows.
+//! What services are written like compiles against the C++ headers, with every compiler found here.
+//! `cargo xtask windows` checks the same sources for Windows.
 
 #![cfg(unix)]
 
@@ -8,8 +8,8 @@ use std::path::Path;
 use compat_tests::native::{Build, Language, root};
 use compat_tests::{header_names, services};
 
-/// [API-1] [API-2] Types, functions, base classes, namespaces and macros of services have the names that they like, and
-/// what came with the legacy headers comes with ours.
+/// [API-1] [API-2] Types, functions, base classes, namespaces and macros of services have the names that they
+/// like, and what came with the legacy headers comes with ours.
 #[test]
 fn services_compile_as_they_are() {
     let directory = tempfile::tempdir().unwrap();

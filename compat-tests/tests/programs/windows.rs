@@ -1,6 +1,6 @@
-//! The Windows build: what the DLL exports and needs, programs in C and C++ against it under Wine, and sets of hosts under
-//! Wine, alone and together with Linux hosts. `cargo xtask windows --test` builds what they need and runs them; their names begin with `windows_` so that other
-//! runs of long tests can leave them out.
+//! The Windows build: what the DLL exports and needs, programs in C and C++ against it under Wine, and sets
+//! of hosts under Wine, alone and together with Linux hosts. `cargo xtask windows --test` builds what they
+//! need and runs them; their names begin with `windows_` so that other runs of long tests can leave them out.
 
 #![cfg(unix)]
 
@@ -35,7 +35,8 @@ fn cpp(name: &str) -> PathBuf {
     root().join("compat-tests/cpp/tests").join(name)
 }
 
-/// Runs a program under Wine; gives its exit code and what it printed, errors first, with the line ends of this system.
+/// Runs a program under Wine; gives its exit code and what it printed, errors first, with the line ends of
+/// this system.
 fn output(program: &Path, words: &[&str]) -> (Option<i32>, String) {
     let done = wine(program).args(words).output().unwrap();
     let text = format!("{}{}", String::from_utf8_lossy(&done.stderr), String::from_utf8_lossy(&done.stdout));
@@ -79,8 +80,8 @@ fn windows_needs_only_system_libraries() {
     insta::assert_snapshot!("imports", needed.join("\n"));
 }
 
-/// [CABI-7] [CABI-9] [API-8] Sizes and offsets under Windows are those of every other system: as mingw has them, where the
-/// DLL agrees, and as clang has them with Microsoft's ABI.
+/// [CABI-7] [CABI-9] [API-8] Sizes and offsets under Windows are those of every other system: as mingw has
+/// them, where the DLL agrees, and as clang has them with Microsoft's ABI.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_layouts_are_those_of_every_system() {
@@ -132,8 +133,8 @@ fn windows_layouts_are_those_of_every_system() {
     }
 }
 
-/// [CABI-3] [CABI-5] [CABI-6] [CABI-10] [CABI-12] [CABI-13] [CABI-18] [CABI-21] [CABI-38] The C programs do under Wine what
-/// they do here, against the DLL and with the static library.
+/// [CABI-3] [CABI-5] [CABI-6] [CABI-10] [CABI-12] [CABI-13] [CABI-18] [CABI-21] [CABI-38] The C programs do
+/// under Wine what they do here, against the DLL and with the static library.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_c_programs() {
@@ -157,8 +158,8 @@ fn windows_c_programs() {
     }
 }
 
-/// [CABI-25] [CABI-26] [API-55] [API-116] [API-117] [API-118] The ways a process ends, through the DLL: the exit codes are
-/// those that a service manager sees. Without dumps the process fails fast.
+/// [CABI-25] [CABI-26] [API-55] [API-116] [API-117] [API-118] The ways a process ends, through the DLL: the
+/// exit codes are those that a service manager sees. Without dumps the process fails fast.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_ends_of_processes() {
@@ -171,7 +172,8 @@ fn windows_ends_of_processes() {
     };
     for (way, code, last) in [
         ("fatal-keep", 1, "on_exit machine=0 reason=2 code=1\n"),
-        // Windows gives the number of the exception, Wine always STATUS_FAIL_FAST_EXCEPTION; this system sees eight bits of it.
+        // Windows gives the number of the exception, Wine always STATUS_FAIL_FAST_EXCEPTION; this system sees
+        // eight bits of it.
         ("abort", 0xC000_0602_u32.cast_signed() & 0xff, "on_exit machine=0 reason=2 code=1\n"),
         ("unload", 0, "on_exit machine=1 reason=1 code=0\n"),
         ("unload-inside", 0, "on_exit machine=1 reason=1 code=0\n"),
@@ -192,8 +194,9 @@ fn windows_ends_of_processes() {
     }
 }
 
-/// [API-1] [API-2] [API-3] [API-8] [API-41] [API-43] [API-44] The C++ programs do with <windows.h> what they do without:
-/// value classes, every member of the state machine, streams, checkpoint utilities, ten rings in one process.
+/// [API-1] [API-2] [API-3] [API-8] [API-41] [API-43] [API-44] The C++ programs do with <windows.h> what they
+/// do without: value classes, every member of the state machine, streams, checkpoint utilities, ten rings in
+/// one process.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_cpp_programs() {
@@ -246,7 +249,8 @@ fn windows_replicated_in_cpp() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// [CABI-12] A path in the process's code page finds the file and comes back in that code page; the C ABI takes UTF-8.
+/// [CABI-12] A path in the process's code page finds the file and comes back in that code page; the C ABI
+/// takes UTF-8.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_paths_are_in_the_code_page() {
@@ -301,8 +305,8 @@ fn inspected(mut rsl: Command, directory: &Path) -> String {
     String::from_utf8(done.stdout).unwrap().replace("\r\n", "\n").replace("\\\\", "/")
 }
 
-/// Three C++ hosts under Wine elect, replicate, are killed, come back and save a checkpoint. Both systems read what they
-/// left, and see the same in it; so they do in what Linux hosts leave.
+/// Three C++ hosts under Wine elect, replicate, are killed, come back and save a checkpoint. Both systems
+/// read what they left, and see the same in it; so they do in what Linux hosts leave.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_set_and_its_directories() {
@@ -328,8 +332,8 @@ fn windows_set_and_its_directories() {
     }
 }
 
-/// Hosts under Wine and hosts of this system in one set: kills, a checkpoint, growth, a bootstrap; nothing is lost and the
-/// states are the same.
+/// Hosts under Wine and hosts of this system in one set: kills, a checkpoint, growth, a bootstrap; nothing is
+/// lost and the states are the same.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_and_linux_hosts_agree() {
@@ -352,8 +356,8 @@ fn windows_and_linux_hosts_agree() {
     }
 }
 
-/// One replica at a time goes from Linux to Windows and back, each on its own directory; that includes copies of
-/// checkpoints in both directions.
+/// One replica at a time goes from Linux to Windows and back, each on its own directory; that includes copies
+/// of checkpoints in both directions.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_upgrade_and_back() {
@@ -377,8 +381,8 @@ fn windows_hosts_conform() {
     }
 }
 
-/// The managed bindings on .NET Core for Windows, over the DLL: their tests, the host contract, and a set with hosts in
-/// C# under Wine, in C# here and in Rust.
+/// The managed bindings on .NET Core for Windows, over the DLL: their tests, the host contract, and a set
+/// with hosts in C# under Wine, in C# here and in Rust.
 #[test]
 #[ignore = "needs the Windows build"]
 fn windows_managed_bindings() {

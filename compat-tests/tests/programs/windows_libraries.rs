@@ -1,5 +1,6 @@
-//! The libraries for Visual Studio, used as its linker uses them: programs compiled by clang for Microsoft's ABI, linked by
-//! lld-link and run under Wine. `cargo xtask windows --test` builds the libraries and runs this.
+//! The libraries for Visual Studio, used as its linker uses them: programs compiled by clang for Microsoft's
+//! ABI, linked by lld-link and run under Wine. `cargo xtask windows --test` builds the libraries and runs
+//! this.
 
 #![cfg(unix)]
 
@@ -90,7 +91,8 @@ fn windows_static_library_serves_microsofts_linker() {
     assert_eq!(wine(&program).status().unwrap().code(), Some(42));
 }
 
-/// The DLL for ARM64, which nothing here can run, is for that processor and has the functions of the other one.
+/// The DLL for ARM64, which nothing here can run, is for that processor and has the functions of the other
+/// one.
 #[test]
 #[ignore = "needs the Windows build for ARM64"]
 fn windows_arm_dll_is_that_of_x86() {

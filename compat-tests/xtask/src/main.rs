@@ -1,5 +1,5 @@
-//! `cargo xtask`: the commands that check, test and exercise the repository. It does not depend on the library, so
-//! a check of the sources builds none of that.
+//! `cargo xtask`: the commands that check, test and exercise the repository. It does not depend on the
+//! library, so a check of the sources builds none of that.
 
 use std::fmt::Arguments;
 use std::io::{self, Write as _};
@@ -81,7 +81,8 @@ enum Command {
     Scenarios,
     /// Check what rustc and clippy cannot: file headers, file lengths, layering, stray paths.
     Tidy,
-    /// Check that each HARD clause, a fault of the legacy library, has a test or a reason for none. The same as `clauses HARD`.
+    /// Check that each HARD clause, a fault of the legacy library, has a test or a reason for none. The same
+    /// as `clauses HARD`.
     Compatibility {
         /// Has no effect: the command only checks.
         #[arg(long, hide = true)]
@@ -95,20 +96,22 @@ enum Command {
     },
     /// Generate include/rsl_c.h from rsl-ffi, and NativeMethods.g.cs from that.
     Header,
-    /// Build the library, headers, pkg-config and CMake packages and `rsl`, and install them below a directory.
+    /// Build the library, headers, pkg-config and CMake packages and `rsl`, and install them below a
+    /// directory.
     Install {
         /// Where to: `bin`, `include`, `lib` and `share` are made there. It can be moved afterwards.
         #[arg(long, value_name = "DIR")]
         prefix: std::path::PathBuf,
     },
-    /// Make the packages for others under target/dist/, with checksums: Linux and Windows, x86-64 and ARM64. Installs the
-    /// compilers.
+    /// Make the packages for others under target/dist/, with checksums: Linux and Windows, x86-64 and ARM64.
+    /// Installs the compilers.
     Dist {
         /// Leave out that for Windows.
         #[arg(long)]
         linux_only: bool,
     },
-    /// Package the crates under target/package/; from there and from a git address, run the demo and a service.
+    /// Package the crates under target/package/; from there and from a git address, run the demo and a
+    /// service.
     Crates {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]
@@ -123,13 +126,15 @@ enum Command {
         speed: bool,
     },
     Large(languages::LargeArgs),
-    /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and check that nothing grows.
+    /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and
+    /// check that nothing grows.
     Age {
         /// How many of the nightly step's events to run.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         percent: u32,
     },
-    /// Build for Windows x86_64 under target/windows/: rsl.dll, import libraries, rsl.exe, the C++ host, the samples.
+    /// Build for Windows x86_64 under target/windows/: rsl.dll, import libraries, rsl.exe, the C++ host, the
+    /// samples.
     Windows {
         /// Then test all of it under Wine.
         #[arg(long)]
@@ -142,7 +147,8 @@ enum Command {
     Arm,
     /// Run `cargo check` of the crates for macOS, with the target of rustup or else the Rust of conda-forge.
     Macos,
-    /// Run replicas in virtual machines with persistent memory and RDMA: power failures under load, a network without RDMA.
+    /// Run replicas in virtual machines with persistent memory and RDMA: power failures under load, a network
+    /// without RDMA.
     Guest {
         /// The program of the replicas, built with the feature `rdma`. Default: build it.
         #[arg(long, value_name = "FILE")]
@@ -151,11 +157,13 @@ enum Command {
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
     },
-    /// Make the NuGet packages ManagedRSLib and Rsl.Replicated in target/dotnet/package/, and use them in small projects.
+    /// Make the NuGet packages ManagedRSLib and Rsl.Replicated in target/dotnet/package/, and use them in
+    /// small projects.
     Nuget,
     /// Type the blocks of docs/FFI.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,
-    /// Count the instructions of a request's way through three replicas, and print the change since the record.
+    /// Count the instructions of a request's way through three replicas, and print the change since the
+    /// record.
     Instructions {
         /// Keep the figures as the new record.
         #[arg(long)]
@@ -175,7 +183,8 @@ enum Command {
     Coverage(coverage::Args),
     /// What takes too long for every change: more seeds, 100 kills, every version, fuzzing, mutants.
     Nightly(nightly::Args),
-    /// What a release needs beyond `test` and `nightly`: Windows, ARM, macOS, guests, packages, licences, the Rust API.
+    /// What a release needs beyond `test` and `nightly`: Windows, ARM, macOS, guests, packages, licences, the
+    /// Rust API.
     Release {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]

@@ -1,6 +1,8 @@
-//! `cargo xtask nightly`: what takes too long for every change. `cargo xtask release`: other systems, and the packages.
+//! `cargo xtask nightly`: what takes too long for every change. `cargo xtask release`: other systems, and the
+//! packages.
 //!
-//! Both first install what `cargo xtask test` needs. A step installs what it needs beyond that, and fails if it cannot.
+//! Both first install what `cargo xtask test` needs. A step installs what it needs beyond that, and fails if
+//! it cannot.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +29,8 @@ const BASELINE: &str = "67b4d860";
 /// What to run, and for how long.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Fit the seeds and the fuzzing to this time, and begin no step after it. Steps that find more come first.
+    /// Fit the seeds and the fuzzing to this time, and begin no step after it. Steps that find more come
+    /// first.
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u32>,
     /// How long to fuzz each target. Default: 600, or one for each four minutes of the budget.

@@ -36,13 +36,15 @@ const SIMULATIONS: [(&str, u32, &str); 8] = [
 /// The tests run one of this many seeds, and `--rest` runs the others.
 const SHARE_OF_SEEDS: u32 = 16;
 
-/// Incremental compilation lengthens a build from scratch, so the run turns it off, unless the caller has set this variable.
+/// Incremental compilation lengthens a build from scratch, so the run turns it off, unless the caller has set
+/// this variable.
 const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 
 /// Which steps to run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run what CI runs after the tests: the other seeds, and the checks of the installation, the examples and the manual.
+    /// Run what CI runs after the tests: the other seeds, and the checks of the installation, the examples
+    /// and the manual.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -53,7 +55,8 @@ pub(crate) struct Args {
 /// Installs what is missing, runs the steps and prints their summary. True when all passed.
 pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
     if env::var_os(INCREMENTAL).is_none() {
-        // Tests start cargo too, so every descendant needs the setting. Safe Rust sets variables for a child only.
+        // Tests start cargo too, so every descendant needs the setting. Safe Rust sets variables for a child
+        // only.
         let mut again = Command::new(env::current_exe()?);
         again.args(env::args_os().skip(1)).env(INCREMENTAL, "0");
         return Ok(again.status().context("xtask cannot start itself")?.success());
@@ -76,7 +79,8 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
 }
 
 fn run_tests(steps: &mut Steps) {
-    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the others wait.
+    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
+    // others wait.
     let mut computing =
         vec![("model checks, tests of the simulator".to_owned(), steps::when_idle(&simulator_tests()))];
     computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
@@ -174,15 +178,16 @@ fn test_products(steps: &mut Steps) {
     {
         return steps.run(name, || Err(error));
     }
-    // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests of
-    // `Rsl.Replicated` take any that seem free, so that step runs alone.
+    // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests
+    // of `Rsl.Replicated` take any that seem free, so that step runs alone.
     steps.beside(waiting, dotnet::add_steps);
     crate::packages::replicated_dotnet::add_steps(steps);
     languages::add_set_step(steps);
     crate::suites::upgrades::usual(steps, &rsl);
 }
 
-/// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other step notices that.
+/// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other
+/// step notices that.
 fn lock_files() -> Result<Outcome> {
     let mut outcome = Outcome::none();
     for lock in files(root(), &["Cargo.lock"])? {

@@ -252,7 +252,8 @@ fn new_primary() {
     check("new_primary", about, &mut cluster);
 }
 
-/// Three members with fast fail-over and an election delay of one second, led by the first. The recording has begun.
+/// Three members with fast fail-over and an election delay of one second, led by the first. The recording has
+/// begun.
 fn new_service(read_lease: Option<Duration>) -> Cluster {
     let mut cluster = Cluster::new(3, 0, ProtocolVersion::V6).with(|settings| {
         (settings.fast_failover, settings.read_lease) = (true, read_lease);

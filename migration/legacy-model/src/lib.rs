@@ -279,7 +279,8 @@ enum Asked {
 }
 
 impl LegacyModel {
-    /// Takes inputs without a turn of the main thread, as legacy takes the status queries of the learn port [XFER-6].
+    /// Takes inputs without a turn of the main thread, as legacy takes the status queries of the learn
+    /// port [XFER-6].
     pub fn take_aside(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
         self.now = now;
         self.out = std::mem::take(effects);

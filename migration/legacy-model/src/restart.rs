@@ -1,5 +1,5 @@
-//! The rules of legacy's restart, with its assertions [STOR-59]. They see only numbers and positions, so that a running model and the
-//! prediction of `rsl inspect` follow the same ones.
+//! The rules of legacy's restart, with its assertions [STOR-59]. They see only numbers and positions, so that
+//! a running model and the prediction of `rsl inspect` follow the same ones.
 
 use rsl_core_protocol::format::{FileName, LegacyName};
 use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
@@ -63,8 +63,8 @@ pub trait Files {
     /// Gives each record of a log to [`Restart::record`].
     fn replay(&mut self, log: u64, restart: &mut Restart) -> Result<(), Self::Error>;
 
-    /// Continues with this log alone. The next vote of the loaded checkpoint, if there is one, becomes the accepted vote, and with
-    /// `logs_vote` the first record.
+    /// Continues with this log alone. The next vote of the loaded checkpoint, if there is one, becomes the
+    /// accepted vote, and with `logs_vote` the first record.
     fn begin_log(&mut self, log: u64, logs_vote: bool) -> Result<(), Self::Error>;
 }
 
@@ -247,8 +247,9 @@ impl Restart {
         files.begin_log(decree, has_votes)
     }
 
-    /// Replays a record that takes `bytes` in its log, and `said` bytes by the length of its decoded message. Returns false if it is
-    /// skipped. If the state's `executed` advances, the application executes the vote that was accepted before.
+    /// Replays a record that takes `bytes` in its log, and `said` bytes by the length of its decoded message.
+    /// Returns false if it is skipped. If the state's `executed` advances, the application executes the vote
+    /// that was accepted before.
     ///
     /// # Errors
     /// When an assertion of legacy fails.

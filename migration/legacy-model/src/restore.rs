@@ -1,5 +1,6 @@
 //! Restores a directory as legacy does (storage.md sections 3 and 5, transfer.md section 6),
-//! without the improvements that the HARD clauses require. `restart.rs` has the rules; this file reads, executes and writes for them.
+//! without the improvements that the HARD clauses require. `restart.rs` has the rules; this file reads,
+//! executes and writes for them.
 //!
 //! It shares with the product the codecs, the checkpoint reader, the log scanner [STOR-29] and the
 //! writers. It ignores the files that only this library writes, such as `promise.dat`.
@@ -210,7 +211,8 @@ impl Replica<'_> {
         Ok(())
     }
 
-    /// Executes `acc`, after which the configuration has this number. Returns whether the application requests a checkpoint.
+    /// Executes `acc`, after which the configuration has this number. Returns whether the application
+    /// requests a checkpoint.
     fn execute(&mut self, number: u32) -> bool {
         let save = self.target.execute(&self.accepted);
         if let Some(members) = self.accepted.reconfiguration() {

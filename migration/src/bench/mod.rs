@@ -22,9 +22,10 @@ pub(crate) use raw::RawArgs;
 
 /// Measure throughput and latency of replica processes on this machine, and of the bare disk for comparison.
 ///
-/// For each number in flight and size, replica processes on loopback replicate random requests from the primary's own
-/// process. A request counts when it is on stable storage of a majority. Then as many processes as there are replicas
-/// append records of the same size at the same time, each with an fdatasync. Quote ratios, not absolute figures.
+/// For each number in flight and size, replica processes on loopback replicate random requests from the
+/// primary's own process. A request counts when it is on stable storage of a majority. Then as many processes
+/// as there are replicas append records of the same size at the same time, each with an fdatasync. Quote
+/// ratios, not absolute figures.
 ///
 /// The column `raw p50` is the median time of such an append. `p50/raw` and `bytes/raw` divide the latency
 /// and the payload bandwidth of the requests by those of the bare disk.
@@ -43,9 +44,9 @@ pub(crate) struct Args {
     #[arg(long, value_delimiter = ',', default_value = "16,100,1024,65536",
           value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     size: Vec<u32>,
-    /// The request rate of an open loop, per second, instead of a fixed number in flight. The latency counts from the
-    /// time at which a request was due, so it includes stalls. The host must support `replicate-rate`, as `rsl
-    /// replica` does.
+    /// The request rate of an open loop, per second, instead of a fixed number in flight. The latency counts
+    /// from the time at which a request was due, so it includes stalls. The host must support
+    /// `replicate-rate`, as `rsl replica` does.
     #[arg(long, value_delimiter = ',', conflicts_with = "inflight",
           value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Vec<u32>,
@@ -55,10 +56,10 @@ pub(crate) struct Args {
     /// The duration of each measurement, such as 5s.
     #[arg(long, value_name = "TIME", default_value_t = 5, value_parser = seconds(1..=600))]
     seconds: u64,
-    /// After the measurement, save and copy a checkpoint of this many MiB under each load, as a full log would
-    /// trigger it. Each phase takes `--seconds`; latency and memory are printed beside the values without a
-    /// checkpoint. Best with `--rate`, because a closed loop waits while the replicas stall. Every replica needs disk
-    /// space for two checkpoints.
+    /// After the measurement, save and copy a checkpoint of this many MiB under each load, as a full log
+    /// would trigger it. Each phase takes `--seconds`; latency and memory are printed beside the values
+    /// without a checkpoint. Best with `--rate`, because a closed loop waits while the replicas stall. Every
+    /// replica needs disk space for two checkpoints.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     checkpoint_mb: Option<u64>,
     /// Delay everything between the replicas by this many milliseconds in each direction, as a network would.
@@ -73,29 +74,30 @@ pub(crate) struct Args {
     /// The directory for the files, on the disk to measure. Without it: a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// How to start a replica, with {id} {dir} {version} {members} {self} {control} {events}; or a short name: rust
-    /// or rsl (`rsl replica` of this binary, used without this option), cpp, csharp, legacy-model. If it is given
-    /// more than once, each command gets its own set, and the sets are measured in turn. No exec logs are written:
-    /// `--execlog` and its value are removed.
+    /// How to start a replica, with {id} {dir} {version} {members} {self} {control} {events}; or a short
+    /// name: rust or rsl (`rsl replica` of this binary, used without this option), cpp, csharp, legacy-model.
+    /// If it is given more than once, each command gets its own set, and the sets are measured in turn. No
+    /// exec logs are written: `--execlog` and its value are removed.
     #[arg(long, value_name = "COMMAND")]
     host: Vec<String>,
-    /// Ask the application about every message (AcceptMessageFromReplica), which costs two thread switches per log entry.
-    /// By default the hosts run with the legacy parameter useGlobalAcceptMessagesFlag, which avoids the question.
+    /// Ask the application about every message (AcceptMessageFromReplica), which costs two thread switches
+    /// per log entry. By default the hosts run with the legacy parameter useGlobalAcceptMessagesFlag, which
+    /// avoids the question.
     #[arg(long)]
     ask_accept: bool,
-    /// Preallocate the logs with zeroes, in the raw-disk reference too. The hosts must support the option, as `rsl
-    /// replica` does.
+    /// Preallocate the logs with zeroes, in the raw-disk reference too. The hosts must support the option, as
+    /// `rsl replica` does.
     #[arg(long)]
     zeroed_log: bool,
     /// Have several log entries in flight (version 7).
     #[arg(long)]
     pipelining: bool,
-    /// Let the application read only the beginning of each request. Hashing long ones takes more processor time than replicating
-    /// them. The hosts must support the option, as `rsl replica` does.
+    /// Let the application read only the beginning of each request. Hashing long ones takes more processor
+    /// time than replicating them. The hosts must support the option, as `rsl replica` does.
     #[arg(long)]
     short_hash: bool,
-    /// Measure many sets instead: three processes, each with a member of this many sets, and one client per set. Then one process is
-    /// killed. Linux only.
+    /// Measure many sets instead: three processes, each with a member of this many sets, and one client per
+    /// set. Then one process is killed. Linux only.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000), conflicts_with_all =
           ["inflight", "size", "rate", "rounds", "host", "checkpoint_mb", "delay_ms", "replicas", "protocol", "svg", "tls"])]
     sets: Option<u16>,

@@ -4,7 +4,8 @@
 //! the command keeps its exit code. After any other write error, `end` reports the error and
 //! returns a non-zero exit code.
 //!
-//! Each call prints one line, with its control characters [escaped](Escaped): ids, names and paths cannot forge lines.
+//! Each call prints one line, with its control characters [escaped](Escaped): ids, names and paths cannot
+//! forge lines.
 
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Write};

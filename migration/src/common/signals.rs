@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// Calls `stop` on a thread of its own for each SIGINT and SIGTERM, or on Windows for Ctrl-C, Ctrl-Break, console close,
-/// logoff and shutdown. SIGHUP is left alone, so that `nohup` works. Call it once per process.
+/// Calls `stop` on a thread of its own for each SIGINT and SIGTERM, or on Windows for Ctrl-C, Ctrl-Break,
+/// console close, logoff and shutdown. SIGHUP is left alone, so that `nohup` works. Call it once per process.
 ///
 /// # Errors
 /// When there is no thread or file descriptor for it.

@@ -15,7 +15,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::common::output;
 
-/// How connections to replicas are protected: a flag for each setting for TLS, in the order of the command line.
+/// How connections to replicas are protected: a flag for each setting for TLS, in the order of the command
+/// line.
 #[derive(Clone, Debug, Default)]
 pub struct TlsArgs(Vec<(String, OsString)>);
 
@@ -50,8 +51,8 @@ impl TlsArgs {
         self.apply_after(Vec::new())
     }
 
-    /// Like [`apply`](Self::apply), but a setting without a flag comes from its environment variable. So the tool works without
-    /// flags in the environment of a service.
+    /// Like [`apply`](Self::apply), but a setting without a flag comes from its environment variable. So the
+    /// tool works without flags in the environment of a service.
     ///
     /// # Errors
     /// The same.
@@ -77,7 +78,8 @@ impl FromArgMatches for TlsArgs {
         let mut flags: Vec<String> = settings()
             .flat_map(|setting| setting.other_name.map(str::to_owned).into_iter().chain([flag(setting)]))
             .collect();
-        // A switch without a value has the default "false" in clap, which would override the other name and the variable.
+        // A switch without a value has the default "false" in clap, which would override the other name and
+        // the variable.
         flags.retain(|flag| matches.value_source(flag) == Some(ValueSource::CommandLine));
         flags.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));

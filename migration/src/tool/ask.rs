@@ -49,16 +49,16 @@ pub(crate) fn for_all<T: Sync, A: Send>(
     answers
 }
 
-/// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if the learn port is the
-/// next one.
+/// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if
+/// the learn port is the next one.
 pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
     let addresses = resolve(name)?;
     let addresses = addresses.iter().map(|address| SocketAddrV4::new(stand_in(address.ip()), address.port()));
     find_among(addresses, timeout).unwrap_or_else(|| Err(format!("{name} has no address")))
 }
 
-/// Takes the first answer at any of these addresses, or else the error of the first address. One that is silent delays the next one
-/// only a little.
+/// Takes the first answer at any of these addresses, or else the error of the first address. One that is
+/// silent delays the next one only a little.
 fn find_among(
     addresses: impl Iterator<Item = SocketAddrV4>,
     timeout: Duration,
@@ -172,7 +172,8 @@ pub(crate) fn release(port: SocketAddrV4, (_, announcement): &Answer, timeout: D
     }
 }
 
-/// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no other way to tell them.
+/// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no
+/// other way to tell them.
 pub(crate) fn members_in_checkpoint(
     port: SocketAddrV4,
     status: &StatusResponse,
@@ -188,7 +189,8 @@ pub(crate) fn members_in_checkpoint(
     (configuration.number == status.header.configuration).then(|| (*configuration.members).clone())
 }
 
-/// The protocol version in force. Only this library marks a vote as one of version 7, which its messages do not name otherwise.
+/// The protocol version in force. Only this library marks a vote as one of version 7, which its messages do
+/// not name otherwise.
 pub(crate) fn version((status, announcement): &Answer) -> u16 {
     if announcement.is_some() && status.header.payload != 0 { 7 } else { status.header.version.number() }
 }

@@ -22,11 +22,11 @@ use crate::tool::inspect::survey::require_directory;
 
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
 ///
-/// All files are checked first. If there is a problem, nothing is written. Each file is replaced after its new
-/// version is complete, and the result is checked as a start would read it.
+/// All files are checked first. If there is a problem, nothing is written. Each file is replaced after its
+/// new version is complete, and the result is checked as a start would read it.
 /// Stop the replica first: a running replica of this library is detected, a legacy one is not.
-/// Exit code 0: done, or nothing to do; 1: something cannot be converted, with one line for each problem; 2: the
-/// directory cannot be used, or the result fails its check.
+/// Exit code 0: done, or nothing to do; 1: something cannot be converted, with one line for each problem; 2:
+/// the directory cannot be used, or the result fails its check.
 ///
 /// The command overwrites the files, so make a copy of the directory first.
 #[derive(Debug, clap::Args)]
@@ -34,23 +34,26 @@ use crate::tool::inspect::survey::require_directory;
 pub struct Args {
     /// The member directory.
     dir: PathBuf,
-    /// Cut every log after its last record, before a legacy replica takes over. This removes zeroes, an incomplete
-    /// page or a torn record.
+    /// Cut every log after its last record, before a legacy replica takes over. This removes zeroes, an
+    /// incomplete page or a torn record.
     #[arg(long, group = "what")]
     truncate: bool,
-    /// Give the checkpoints and the logged reconfigurations these members: id@ip:port[:learnport][/hostname],...
-    /// Their cookies stay. If only the addresses change, convert each member's directory with the same list. Otherwise
-    /// every replica of the new set must start from a copy of the result.
+    /// Give the checkpoints and the logged reconfigurations these members:
+    /// id@ip:port[:learnport][/hostname],... Their cookies stay. If only the addresses change, convert each
+    /// member's directory with the same list. Otherwise every replica of the new set must start from a copy
+    /// of the result.
     #[arg(long, value_name = "LIST", group = "what")]
     members: Option<List>,
-    /// Give the checkpoints this version: 3, or 4 for 4 and later. Files of versions 1 and 2 also need --members.
+    /// Give the checkpoints this version: 3, or 4 for 4 and later. Files of versions 1 and 2 also need
+    /// --members.
     #[arg(long, value_name = "N", group = "what", value_parser = clap::value_parser!(u16).range(3..=4))]
     checkpoint_version: Option<u16>,
     /// Give the logged reconfiguration of one decree these members, regardless of --members: DECREE=LIST. For
     /// debugging: all replicas need the same change. May be repeated.
     #[arg(long, value_name = "DECREE=LIST", group = "what")]
     log_members: Vec<Reconfiguration>,
-    /// Write the records that only the journal has to the logs, after a power failure. The directory then needs no journal.
+    /// Write the records that only the journal has to the logs, after a power failure. The directory then
+    /// needs no journal.
     #[arg(long, group = "what", conflicts_with_all = ["truncate", "members", "checkpoint_version", "log_members"])]
     leave_journal: bool,
     /// Print the planned changes without writing anything.

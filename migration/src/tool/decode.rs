@@ -20,12 +20,12 @@ const MAX_LINE: u64 = 2 * packet_limit(MESSAGE_MIB) + 64 * 1024;
 
 /// Decode messages: JSON lines {"name","hex","kind"} on stdin, one JSON line for each on stdout.
 ///
-/// `hex` accepts the usual forms: 0300, 03 00, 03:00, 0x03, 0x00. Blank lines produce no output. `kind` is `message`
-/// (bare bytes), `packet` (with the 20-byte packet header) or `disk` (padded to 512-byte pages). Output:
-/// {"name","ok":true,"message","fields","reencoded"} or {"name","ok":false,"error"}. `message` is the name of the
-/// message. For one that travels inside a legacy message, `fields` shows that envelope, and `contents` what it adds.
-/// `ok` is the result of the parser: a message with a wrong checksum still decodes, a packet with a wrong checksum
-/// does not.
+/// `hex` accepts the usual forms: 0300, 03 00, 03:00, 0x03, 0x00. Blank lines produce no output. `kind` is
+/// `message` (bare bytes), `packet` (with the 20-byte packet header) or `disk` (padded to 512-byte pages).
+/// Output: {"name","ok":true,"message","fields","reencoded"} or {"name","ok":false,"error"}. `message` is the
+/// name of the message. For one that travels inside a legacy message, `fields` shows that envelope, and
+/// `contents` what it adds. `ok` is the result of the parser: a message with a wrong checksum still decodes,
+/// a packet with a wrong checksum does not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Accepted for uniformity; the output is always JSON.

@@ -26,12 +26,12 @@ use crate::tool::inspect::survey::require_directory;
 
 /// Make a new replica set from the directories that are left after a majority was lost for good.
 ///
-/// Looks at the directories, says what each one has, and chooses the one that knows most. With --members and --into it makes
-/// a directory for each member of a new set: the same state, new members, and a new set identity, so that replicas of this
-/// library never accept an old member that returns. Each is checked as a start would read it. The old directories stay as
-/// they are. A state on disk is not copied: the output names the store that each new member needs. Without --into, or with
-/// --dry-run, nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
-/// cannot be read.
+/// Looks at the directories, says what each one has, and chooses the one that knows most. With --members and
+/// --into it makes a directory for each member of a new set: the same state, new members, and a new set
+/// identity, so that replicas of this library never accept an old member that returns. Each is checked as a
+/// start would read it. The old directories stay as they are. A state on disk is not copied: the output names
+/// the store that each new member needs. Without --into, or with --dry-run, nothing is written. Exit code 0:
+/// done; 1: no directory can be used, or the new members cannot be given; 2: a directory cannot be read.
 ///
 /// After an interruption or a power failure, run the command again with another path for --into. Use only the
 /// directories of that run. If the old directories belong to different sets, one of your paths is wrong.
@@ -52,7 +52,8 @@ pub struct Args {
     /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
     #[arg(long, value_name = "LIST", requires = "into")]
     members: Option<List>,
-    /// Where the new directories are made, one for each member, named after its id. It must not contain them yet.
+    /// Where the new directories are made, one for each member, named after its id. It must not contain them
+    /// yet.
     #[arg(long, value_name = "DIR", requires = "members")]
     into: Option<PathBuf>,
     /// Say what would be done, and write nothing.
@@ -151,8 +152,8 @@ impl Args {
     }
 }
 
-/// Warns if the new set would begin with a checkpoint that the service's earlier build refuses. The files do not show whether the operator
-/// has gone back to that build [V7-63].
+/// Warns if the new set would begin with a checkpoint that the service's earlier build refuses. The files do
+/// not show whether the operator has gone back to that build [V7-63].
 fn warn_about_newer_build(survivor: &Survivor) {
     let Some(checkpoint) = survivor.start().checkpoint else { return };
     let path = survivor.path().join(FileName::Checkpoint(checkpoint.decree).to_string());

@@ -16,9 +16,10 @@ use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 
 /// Ask replicas, old or new, for decree, ballot, role, log, checkpoint, replica set and release.
 ///
-/// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a StatusQuery in
-/// version 1, which every replica can read; it changes nothing. The lines below the table show which replicas belong
-/// to which set, and which release they run; legacy replicas do not know their set. Exit code 1 if a replica does not answer.
+/// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a
+/// StatusQuery in version 1, which every replica can read; it changes nothing. The lines below the table show
+/// which replicas belong to which set, and which release they run; legacy replicas do not know their set.
+/// Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The replicas.
@@ -93,7 +94,8 @@ impl Args {
                 output::print_line(Escaped(format!("release {release}: {}", replicas.join(", "))));
             }
             duplicates(named).into_iter().for_each(|line| output::print_line(Escaped(line)));
-            // A replica that is neither primary nor secondary may need the operator, so it gets no reassurance.
+            // A replica that is neither primary nor secondary may need the operator, so it gets no
+            // reassurance.
             let serves_without_identity = |(response, announcement): &Answer| {
                 matches!(response.state, 1 | 2)
                     && announcement.is_some_and(|word| word.claim.settled.is_none())

@@ -17,8 +17,9 @@ use crate::tool::inspect::{identity, store, write_problems};
 ///
 /// Prints nothing if everything is intact, except a note for an unchecked backup, and for a directory whose
 /// state is on disk: its store is not checked.
-/// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains no replica files, or the
-/// file only points to a state on disk and so is no backup, with one line for each problem; 2: cannot be read.
+/// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains
+/// no replica files, or the file only points to a state on disk and so is no backup, with one line for each
+/// problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A log or a checkpoint under any name, defunct.txt, or a member directory.

@@ -12,9 +12,10 @@ use crate::tool::inspect::restart::shortfall;
 
 /// Let a replica vote that waits because its directory is empty or has lost something.
 ///
-/// The replica may be running. It learns what the members that answer have, and then votes. That is safe if the member has
-/// never voted. Otherwise acknowledged requests are lost if only absent members have them, and those members must not
-/// return with their directories. Exit code 0: vouched; 1: the directory does not wait, or cannot be written.
+/// The replica may be running. It learns what the members that answer have, and then votes. That is safe if
+/// the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and
+/// those members must not return with their directories. Exit code 0: vouched; 1: the directory does not
+/// wait, or cannot be written.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The member directory of the replica, which holds its logs.

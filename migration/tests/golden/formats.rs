@@ -1,4 +1,5 @@
-//! The snapshots of our encoder in `rsl-core/tests/formats` have the bytes that legacy replicas wrote for the same values.
+//! The snapshots of our encoder in `rsl-core/tests/formats` have the bytes that legacy replicas wrote for the
+//! same values.
 
 use std::fs;
 use std::path::Path;
@@ -44,8 +45,8 @@ fn compare(version: u16, recordings: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// In a member set, a legacy replica leaves arbitrary bytes after the end of an id, where we write zeroes. The checksum of a vote
-/// covers them [HARD-14].
+/// In a member set, a legacy replica leaves arbitrary bytes after the end of an id, where we write zeroes.
+/// The checksum of a vote covers them [HARD-14].
 fn without_leftovers(name: &str, recorded: Vec<u8>) -> Vec<u8> {
     let mut bytes = recorded.clone();
     for id in (0..recorded.len()).filter(|at| recorded[*at..].starts_with(b"node")) {

@@ -1,4 +1,5 @@
-//! A service with planted mistakes, as a process. It answers each line of its input with `ok TEXT` or `error TEXT`.
+//! A service with planted mistakes, as a process. It answers each line of its input with `ok TEXT` or
+//! `error TEXT`.
 
 use std::collections::BTreeMap;
 use std::env;

@@ -110,7 +110,8 @@ impl Set {
         answer.trim_end().strip_prefix("ok ").map(str::to_owned).ok_or(answer)
     }
 
-    /// Repeats a command whose outcome an election has left unknown, or that a member without a state has refused.
+    /// Repeats a command whose outcome an election has left unknown, or that a member without a state has
+    /// refused.
     pub(crate) fn write(&mut self, id: usize, command: &str) -> String {
         let mut answer = Ok(String::new());
         until(|| {

@@ -14,8 +14,8 @@ use test_support::until_ok;
 
 use crate::fixture::{ANSWER_TIMEOUT, EXIT_TIMEOUT, Plan, READY_TIMEOUT, RETRY_TIMEOUT, RSL, ours, state};
 
-/// Three hosts, of which one may be started through a wrapper. The fixture's set does not fit, because it treats the exit
-/// that these tests wait for as an error.
+/// Three hosts, of which one may be started through a wrapper. The fixture's set does not fit, because it
+/// treats the exit that these tests wait for as an error.
 struct Hosts {
     hosts: Vec<Host>,
     /// Holds the ports.

@@ -37,8 +37,8 @@ fn events(host: &Host) -> String {
     std::fs::read_to_string(host.settings().events()).unwrap_or_default()
 }
 
-/// A replica that is interrupted or terminated unloads: the final callback runs and the exit code is 0 [API-55]
-/// [PROTO-170].
+/// A replica that is interrupted or terminated unloads: the final callback runs and the exit code is
+/// 0 [API-55] [PROTO-170].
 #[test]
 fn an_interrupt_is_an_orderly_end() {
     for signal in ["-INT", "-TERM"] {
@@ -62,7 +62,8 @@ fn a_signal_ends_a_start_that_waits() {
     }
 }
 
-/// The host leaves SIGHUP alone, so that `nohup` works. It ends by that signal unless the test itself ignores it.
+/// The host leaves SIGHUP alone, so that `nohup` works. It ends by that signal unless the test itself ignores
+/// it.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_hang_up_is_not_handled() {

@@ -145,7 +145,8 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     assert!(dir.join("11.copied").exists());
 }
 
-/// The directory knows its parent set, its generation and those of the other members, and that this library had it last [V7-46] [V7-48].
+/// The directory knows its parent set, its generation and those of the other members, and that this library
+/// had it last [V7-46] [V7-48].
 #[test]
 fn a_directory_with_generations_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -161,7 +162,8 @@ fn a_directory_with_generations_opens() {
     assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
 }
 
-/// The hash of the history continues after the checkpoint, and the directory knows that it has voted [V7-47] [V7-54].
+/// The hash of the history continues after the checkpoint, and the directory knows that it has
+/// voted [V7-47] [V7-54].
 #[test]
 fn a_directory_with_a_past_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -202,7 +204,8 @@ fn a_directory_with_its_highest_ballot_opens() {
     until_ok(|| if ballot() > before { Ok(()) } else { Err("the ballot of its election is not noted") });
 }
 
-/// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.
+/// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without
+/// that member.
 #[test]
 fn a_directory_with_a_non_voting_member_opens() {
     // From the newer checkpoint, and from the log after the older one.

@@ -66,7 +66,8 @@ fn the_last_legacy_member_has_to_go_first() {
     }
 }
 
-/// Waits until a host has printed a line with all these texts. It does not supervise the hosts, so a stranded one may fail.
+/// Waits until a host has printed a line with all these texts. It does not supervise the hosts, so a stranded
+/// one may fail.
 fn wait_for_line(set: &Set, place: usize, texts: &[&str]) {
     until_ok(|| {
         let printed = set.printed(place);

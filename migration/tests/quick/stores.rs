@@ -18,7 +18,8 @@ use serde_json::Value;
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const NEW_MEMBERS: &str = "7@127.0.0.1:4000";
 
-/// A sum in a file. Every transaction is written at once, so after a restart the store is ahead of what the log proves chosen.
+/// A sum in a file. Every transaction is written at once, so after a restart the store is ahead of what the
+/// log proves chosen.
 struct Sum {
     file: PathBuf,
     kept: (u64, BTreeMap<u32, Vec<u8>>),
@@ -153,8 +154,8 @@ fn no_tool_mentions_a_store_where_there_is_none() {
     }
 }
 
-/// Leaves a checkpoint, then a change of the members and three writes that add up to 14, and stops everything. Returns the set, its
-/// last leader and the data directory of that member.
+/// Leaves a checkpoint, then a change of the members and three writes that add up to 14, and stops
+/// everything. Returns the set, its last leader and the data directory of that member.
 async fn stopped_set() -> (Set, usize, PathBuf) {
     let mut set: Set = TestSet::start_on_disk(3, Sum::open).await;
     set = set.with(|settings| settings.setup(|setup| setup.set("admin", "socket").unwrap())).await;

@@ -18,8 +18,8 @@ fn rsl(arguments: &[&str], certificates: &Path) -> Output {
     command.env("RSL_TLS_CERTS", certificates).args(arguments).output().unwrap()
 }
 
-/// A set that shares a certificate loses nothing when its primary is killed, and copies a checkpoint [TLS-3] [WIRE-43]
-/// [WIRE-44].
+/// A set that shares a certificate loses nothing when its primary is killed, and copies a
+/// checkpoint [TLS-3] [WIRE-43] [WIRE-44].
 #[test]
 fn a_set_with_tls_survives_a_kill() {
     let output = rsl(&["demo", "--tls", "--json", "--requests", "400"], Path::new("/nowhere"));

@@ -39,7 +39,8 @@ fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
     let mut set = Plan::new(3, &["--zeroed-log"]).version(4).start(&ours());
     let dirs = set.dirs();
     replicate(&mut set, 300);
-    // A log in which records have piled up is written without zeroes for a while. One request at a time brings them back.
+    // A log in which records have piled up is written without zeroes for a while. One request at a time
+    // brings them back.
     until_ok(|| {
         replicate(&mut set, 1);
         let bare: Vec<_> = dirs.iter().filter(|dir| !ends_with_zeroes(&newest_log(dir), 32 * 1024)).collect();

@@ -1,5 +1,5 @@
-//! Process tests of what operators do by mistake: restores beside living members, old directories, deleted files [V7-45] [V7-46]
-//! [HARD-399].
+//! Process tests of what operators do by mistake: restores beside living members, old directories, deleted
+//! files [V7-45] [V7-46] [HARD-399].
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -126,7 +126,8 @@ fn a_duplicate_is_named_as_such() {
     says(&["monitor"], "does not count this replica: it knows this member id at another address");
 }
 
-/// The first restored member stays out, and keeps the backup. When all are restored, the set has the state of the backup.
+/// The first restored member stays out, and keeps the backup. When all are restored, the set has the state of
+/// the backup.
 #[test]
 fn a_restore_machine_by_machine_is_not_undone() {
     let mut set = Set::serving();
@@ -176,7 +177,8 @@ fn an_old_directory_learns_before_it_votes() {
     set.until_all_have(10);
 }
 
-/// With the identity file a directory loses its generation, so the others take it for an old one. It still has to learn its set from them.
+/// With the identity file a directory loses its generation, so the others take it for an old one. It still
+/// has to learn its set from them.
 #[test]
 fn a_member_that_has_returned_once_survives_a_damaged_identity_file() {
     let mut set = Set::serving();
@@ -194,7 +196,8 @@ fn a_member_that_has_returned_once_survives_a_damaged_identity_file() {
     set.until_all_have(15);
 }
 
-/// The voter has served from a snapshot while its standby was down, which nobody could notice. The standby's log is the longer one.
+/// The voter has served from a snapshot while its standby was down, which nobody could notice. The standby's
+/// log is the longer one.
 #[test]
 fn a_sole_voter_takes_nothing_from_another_history() {
     let mut plan = Plan::new(2, &["--new-service", "--admin"]);
@@ -220,7 +223,8 @@ fn a_sole_voter_takes_nothing_from_another_history() {
     assert_eq!(set.cluster.status(0).unwrap()["count"], 10);
 }
 
-/// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
+/// A member whose files are deleted writes new ones. They suffice for a start while one of the others is
+/// down [HARD-399].
 #[test]
 fn deleted_files_are_replaced() {
     let mut set = Set::serving();
@@ -290,7 +294,8 @@ fn a_cleaned_machine_serves_under_another_id() {
     assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
 }
 
-/// The script has also put in a checkpoint of another member. The run before was too short for `progress.dat` [V7-55].
+/// The script has also put in a checkpoint of another member. The run before was too short for
+/// `progress.dat` [V7-55].
 #[test]
 fn a_cleaned_machine_may_be_seeded() {
     let mut set = Set::serving();
@@ -330,7 +335,8 @@ fn check_upgrade(directory: &Path) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// The verdict is that of the start: a log that has been cut is a danger, unless the old program has had the directory since [V7-48].
+/// The verdict is that of the start: a log that has been cut is a danger, unless the old program has had the
+/// directory since [V7-48].
 #[test]
 fn check_upgrade_knows_who_has_had_the_directory() {
     let mut set = Set::serving();
@@ -358,8 +364,8 @@ fn check_upgrade_knows_who_has_had_the_directory() {
     );
 }
 
-/// The others have lost the first identity, and nothing in the files shows that a legacy program has run. A set that the legacy library
-/// has never had is not joined in this way [V7-48].
+/// The others have lost the first identity, and nothing in the files shows that a legacy program has run. A
+/// set that the legacy library has never had is not joined in this way [V7-48].
 #[test]
 fn a_provisional_identity_yields_to_that_of_the_same_history() {
     for began_as_legacy in [true, false] {

@@ -103,7 +103,8 @@ fn the_paused_model_answers_status_queries_and_stands_still() {
     until(|| status(&paused)["ballot"] != before["ballot"]);
 }
 
-/// Only one member is named, by its packet port. The others come from its description, or from its checkpoint.
+/// Only one member is named, by its packet port. The others come from its description, or from its
+/// checkpoint.
 #[test]
 fn no_swap_is_approved_beside_a_member_that_is_paused_or_down() {
     for template in [legacy(), ours()] {

@@ -169,8 +169,8 @@ fn a_legacy_member_is_refused_in_version_7() {
     assert_eq!(set.serve_five(), 10);
 }
 
-/// The third founder has met the first, and is gone before the set begins. The second is wiped later, and only the third can tell it
-/// that the first has ever run [V7-54].
+/// The third founder has met the first, and is gone before the set begins. The second is wiped later, and
+/// only the third can tell it that the first has ever run [V7-54].
 #[test]
 fn a_founder_that_has_met_the_absent_one_founds_nothing_without_it() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).start_first(1, &ours());
@@ -191,7 +191,8 @@ fn a_founder_that_has_met_the_absent_one_founds_nothing_without_it() {
     assert_eq!(set.cluster.primary(), None);
 }
 
-/// The third member has no checkpoint, and is down while the second is removed. With a list that nobody has, it would only wait [V7-54].
+/// The third member has no checkpoint, and is down while the second is removed. With a list that nobody has,
+/// it would only wait [V7-54].
 #[test]
 fn a_member_that_has_missed_a_change_starts_with_the_present_list() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).start(&ours());
@@ -233,7 +234,8 @@ fn a_set_of_one_without_a_checkpoint_grows_by_a_longer_list() {
     set.agreed(10);
 }
 
-/// In version 2, a restart with another list is the only way to remove a member. The set has no checkpoint [V7-54].
+/// In version 2, a restart with another list is the only way to remove a member. The set has no
+/// checkpoint [V7-54].
 #[test]
 fn a_list_that_has_changed_in_version_2_serves_in_version_3() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).version(2).start(&ours());
@@ -253,7 +255,8 @@ fn a_list_that_has_changed_in_version_2_serves_in_version_3() {
     }
 }
 
-/// The id has changed with the host name, and the volume is the same. Another replica that shares the volume is no reason for an alert.
+/// The id has changed with the host name, and the volume is the same. Another replica that shares the volume
+/// is no reason for an alert.
 #[test]
 fn an_empty_set_beside_a_history_names_that_directory() {
     let mut plan = Plan::new(2, &["--member-id-in-working-dir=on"]);
@@ -274,7 +277,8 @@ fn an_empty_set_beside_a_history_names_that_directory() {
     set.until_said(0, &["ERROR", "an empty set begins", volume.join("101").to_str().unwrap()]);
 }
 
-/// The replay comes to the request for the checkpoint again. Saving it would make the wrong list permanent [V7-54].
+/// The replay comes to the request for the checkpoint again. Saving it would make the wrong list
+/// permanent [V7-54].
 #[test]
 fn a_damaged_checkpoint_does_not_let_a_member_serve_with_another_list() {
     let mut set = Plan::new(3, &["--wait-for-all-founders"]).start(&ours());
@@ -295,8 +299,9 @@ fn a_damaged_checkpoint_does_not_let_a_member_serve_with_another_list() {
     set.agreed(count);
 }
 
-/// The legacy operator puts a checkpoint in place of all logs and checkpoints, and leaves this library's files alone. The new history
-/// overtakes the old one under ballots that prove nothing, and has a checkpoint at a decree of which the old one has left a hash [V7-48].
+/// The legacy operator puts a checkpoint in place of all logs and checkpoints, and leaves this library's
+/// files alone. The new history overtakes the old one under ballots that prove nothing, and has a checkpoint
+/// at a decree of which the old one has left a hash [V7-48].
 #[test]
 fn a_second_swap_follows_a_restore_with_the_legacy_program() {
     let mut set = Plan::new(3, &[]).start(&legacy());

@@ -1,5 +1,5 @@
-//! Any bytes as the request of a tool, and as the answer of a replica: the size respects the limit, what decodes reads as the same
-//! again, and a frame that ends early is an error.
+//! Any bytes as the request of a tool, and as the answer of a replica: the size respects the limit, what
+//! decodes reads as the same again, and a frame that ends early is an error.
 
 #![no_main]
 

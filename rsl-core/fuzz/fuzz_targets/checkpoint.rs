@@ -1,5 +1,5 @@
-//! Any bytes as a checkpoint file: no panic, a header that is read can be written and reads as the same again, and
-//! the layout of the body adds up.
+//! Any bytes as a checkpoint file: no panic, a header that is read can be written and reads as the same
+//! again, and the layout of the body adds up.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Any bytes as a checkpoint file that is loaded, and as one that a peer sends: no panic, the state has the length it
-//! should have, what is published verifies, and a refused copy leaves nothing.
+//! Any bytes as a checkpoint file that is loaded, and as one that a peer sends: no panic, the state has the
+//! length it should have, what is published verifies, and a refused copy leaves nothing.
 
 #![no_main]
 

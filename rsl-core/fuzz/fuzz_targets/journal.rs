@@ -1,4 +1,5 @@
-//! Any bytes as a file of a journal: reading it never panics, and a block that is read can be written and reads as the same.
+//! Any bytes as a file of a journal: reading it never panics, and a block that is read can be written and
+//! reads as the same.
 
 #![no_main]
 

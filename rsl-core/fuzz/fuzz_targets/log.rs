@@ -1,5 +1,5 @@
-//! Any bytes as a log file and as the answer to FetchVotes: no panic, records are written as they were read, and the
-//! stricter reader of streams finds no record that the log does not have.
+//! Any bytes as a log file and as the answer to FetchVotes: no panic, records are written as they were read,
+//! and the stricter reader of streams finds no record that the log does not have.
 
 #![no_main]
 
@@ -52,8 +52,8 @@ fn scan(log: &[u8]) -> Vec<Record> {
     }
 }
 
-/// A record is written in whole pages and reads as the same again; a vote keeps its bytes. Other records lose what
-/// followed the NUL of an id, and so may get another checksum.
+/// A record is written in whole pages and reads as the same again; a vote keeps its bytes. Other records lose
+/// what followed the NUL of an id, and so may get another checksum.
 fn check(record: &Record, bytes: &[u8]) {
     let encoded = record.encode().expect("what was read can be written");
     assert_eq!(encoded.len() as u64, record.encoded_len());

@@ -1,5 +1,5 @@
-//! Any bytes as the payload of a packet: the message has one name, keeps its meaning when it is packed and sent again, and holds
-//! no more than was there. The same goes for its trailers.
+//! Any bytes as the payload of a packet: the message has one name, keeps its meaning when it is packed and
+//! sent again, and holds no more than was there. The same goes for its trailers.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Any bytes as a stream of packets, in pieces of any size: no panic, the pieces do not matter, and every packet that
-//! comes out is framed as it came in.
+//! Any bytes as a stream of packets, in pieces of any size: no panic, the pieces do not matter, and every
+//! packet that comes out is framed as it came in.
 
 #![no_main]
 

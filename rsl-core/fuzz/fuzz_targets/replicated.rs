@@ -1,5 +1,5 @@
-//! Any bytes as what `Replicated` reads: the envelope of a request, the clients in a checkpoint, and the notes in a store. What is
-//! read is written as the same again, and takes no more space than was there.
+//! Any bytes as what `Replicated` reads: the envelope of a request, the clients in a checkpoint, and the
+//! notes in a store. What is read is written as the same again, and takes no more space than was there.
 
 #![no_main]
 

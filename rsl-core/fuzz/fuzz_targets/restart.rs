@@ -1,5 +1,5 @@
-//! Any bytes as the log of a replica that restarts, with a checkpoint or without: either the start fails, or it leads to a state that an append, a
-//! power failure and another restart keep. No panic.
+//! Any bytes as the log of a replica that restarts, with a checkpoint or without: either the start fails, or
+//! it leads to a state that an append, a power failure and another restart keep. No panic.
 
 #![no_main]
 

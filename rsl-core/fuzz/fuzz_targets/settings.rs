@@ -1,5 +1,5 @@
-//! Any text as `NAME=VALUE` of a setting, and as `ID=ADDRESS` of a member: the verdict does not depend on spelling, and an error
-//! names what was given.
+//! Any text as `NAME=VALUE` of a setting, and as `ID=ADDRESS` of a member: the verdict does not depend on
+//! spelling, and an error names what was given.
 
 #![no_main]
 

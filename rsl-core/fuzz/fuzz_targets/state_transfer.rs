@@ -1,4 +1,5 @@
-//! Any bytes as a state on its way from another member: only verified bytes are written, and the state counts only if it is whole.
+//! Any bytes as a state on its way from another member: only verified bytes are written, and the state counts
+//! only if it is whole.
 
 #![no_main]
 
@@ -13,7 +14,8 @@ fuzz_target!(|data: &[u8]| {
     }
     assert!(state.len() <= data.len());
 
-    // Random bytes seldom pass a checksum, so the input is also a state, the size of its pieces, and a damage.
+    // Random bytes seldom pass a checksum, so the input is also a state, the size of its pieces, and a
+    // damage.
     let Some((&[piece, low, high, bits], state)) = data.split_first_chunk() else { return };
     let mut sent = Vec::new();
     send_state(&mut sent, |into| {

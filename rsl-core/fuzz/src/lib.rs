@@ -6,8 +6,8 @@ use rsl_core::wire::{MAGIC, checksum, message_checksum};
 /// Where the magic number is in a message.
 const MAGIC_AT: usize = 14;
 
-/// `data` with the checksum of everything that looks like a message set right, so that damage reaches what is behind
-/// the checksum.
+/// `data` with the checksum of everything that looks like a message set right, so that damage reaches what is
+/// behind the checksum.
 #[must_use]
 pub fn with_message_checksums(data: &[u8]) -> Vec<u8> {
     let mut data = data.to_vec();

@@ -1,9 +1,10 @@
 //! Returns freed memory to the operating system. Services depend on `rsl-core`, not on this crate.
 
-/// Releases the free pages of the process's heap. It visits every free block, so call it only after much has been freed.
+/// Releases the free pages of the process's heap. It visits every free block, so call it only after much has
+/// been freed.
 ///
-/// The allocator of glibc keeps freed memory for the thread that has allocated it, so a state that another thread loads cannot reuse the
-/// memory of the state before. With other C libraries this does nothing.
+/// The allocator of glibc keeps freed memory for the thread that has allocated it, so a state that another
+/// thread loads cannot reuse the memory of the state before. With other C libraries this does nothing.
 pub fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: the function takes no pointer, is thread-safe, and touches only memory that is free.

@@ -1,26 +1,28 @@
-//! IPv6 support. The wire format, the engine and the public types know only IPv4 addresses. So inside the process, each IPv6 address is
-//! represented by a *stand-in*: an IPv4 address from 0.0.0.0/8, which no host uses. The socket code translates between them. A stand-in is
-//! never sent or stored.
+//! IPv6 support. The wire format, the engine and the public types know only IPv4 addresses. So inside the
+//! process, each IPv6 address is represented by a *stand-in*: an IPv4 address from 0.0.0.0/8, which no host
+//! uses. The socket code translates between them. A stand-in is never sent or stored.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 
 use parking_lot::Mutex;
 
-/// The maximum number of remembered IPv6 addresses that come only from connections, not from a host name or a setting.
+/// The maximum number of remembered IPv6 addresses that come only from connections, not from a host name or a
+/// setting.
 const MAX_CALLERS: usize = 4096;
 /// The number of IPv4 placeholders that are available for IPv6 addresses: all of 0.0.0.0/8 except 0.0.0.0.
 const STAND_INS: u32 = (1 << 24) - 1;
 
-/// The mapping between IPv6 addresses and their IPv4 placeholders. It is process-wide, because functions that belong to no replica, such as
-/// `default_resolve`, also return addresses.
+/// The mapping between IPv6 addresses and their IPv4 placeholders. It is process-wide, because functions that
+/// belong to no replica, such as `default_resolve`, also return addresses.
 static TABLE: Mutex<Table> = Mutex::new(Table::new());
 
 #[derive(Debug)]
 struct Table {
     stand_ins: BTreeMap<Ipv6Addr, Ipv4Addr>,
     addresses: BTreeMap<Ipv4Addr, Ipv6Addr>,
-    /// The IPv6 addresses that are in the table only because a connection to this process used them, oldest first.
+    /// The IPv6 addresses that are in the table only because a connection to this process used them, oldest
+    /// first.
     callers: VecDeque<Ipv6Addr>,
     last: u32,
 }
@@ -62,19 +64,22 @@ fn internal(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
     }
 }
 
-/// Returns an IPv4 address unchanged. Maps an IPv6 address to the IPv4 placeholder that represents it inside this process.
+/// Returns an IPv4 address unchanged. Maps an IPv6 address to the IPv4 placeholder that represents it inside
+/// this process.
 #[must_use]
 pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
     internal(ip, false)
 }
 
-/// Converts the local or remote address of a socket to IPv4. An IPv6 address is mapped to an IPv4 placeholder, as in [`stand_in`]. Any host
-/// can connect, so the oldest of these mappings are evicted to limit their number.
+/// Converts the local or remote address of a socket to IPv4. An IPv6 address is mapped to an IPv4
+/// placeholder, as in [`stand_in`]. Any host can connect, so the oldest of these mappings are evicted to
+/// limit their number.
 pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
     SocketAddrV4::new(internal(address.ip(), true), address.port())
 }
 
-/// Maps an IPv4 placeholder back to the IPv6 address that it represents. Any other address is returned unchanged.
+/// Maps an IPv4 placeholder back to the IPv6 address that it represents. Any other address is returned
+/// unchanged.
 #[must_use]
 pub fn real_ip(ip: Ipv4Addr) -> IpAddr {
     let known = (ip.octets()[0] == 0).then(|| TABLE.lock().addresses.get(&ip).copied());

@@ -27,7 +27,8 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub enum Way<'a> {
     /// Through the replica's learn port.
     Port(SocketAddrV4, &'a Tls),
-    /// Through the replica's local socket. On Windows, the path leads to a file that holds the name of the replica's pipe.
+    /// Through the replica's local socket. On Windows, the path leads to a file that holds the name of the
+    /// replica's pipe.
     Socket(&'a Path),
 }
 
@@ -47,12 +48,13 @@ pub enum Caller {
 pub struct Requester {
     /// What the sender may do.
     pub caller: Caller,
-    /// Describes the sender by its address and certificate, or by its local user. All connections of one sender get the same text. Parts of
-    /// the text are untrusted input from the sender.
+    /// Describes the sender by its address and certificate, or by its local user. All connections of one
+    /// sender get the same text. Parts of the text are untrusted input from the sender.
     pub name: String,
 }
 
-/// Sends a request. Returns the reply, and a reader for any data that follows the reply. No step waits longer than `timeout`.
+/// Sends a request. Returns the reply, and a reader for any data that follows the reply. No step waits longer
+/// than `timeout`.
 ///
 /// # Errors
 /// When the replica cannot be reached, or does not answer.
@@ -83,8 +85,8 @@ pub fn ask_member(
     answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
 }
 
-/// Sends a request for a copy of the replica's data, and returns a reader for the whole reply. Reads have a short timeout and may be
-/// retried, so the caller decides how long to wait in total.
+/// Sends a request for a copy of the replica's data, and returns a reader for the whole reply. Reads have a
+/// short timeout and may be retried, so the caller decides how long to wait in total.
 ///
 /// # Errors
 /// When the replica cannot be reached.

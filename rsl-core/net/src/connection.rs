@@ -47,17 +47,19 @@ pub(super) enum Closed {
     /// TLS has failed: only one end uses it, or one end has rejected the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
-    /// The connection has turned out to be a trunk, and must be handed over to `Trunks`. The field holds the bytes already read.
+    /// The connection has turned out to be a trunk, and must be handed over to `Trunks`. The field holds the
+    /// bytes already read.
     #[error("it is a trunk")]
     Trunk(Vec<u8>),
 }
 
 /// An inbound or outbound packet connection.
 ///
-/// Readiness is edge-triggered: an event sets a flag, and an operation that would block clears it. On Unix a short read or write clears the
-/// flag too, which saves a system call, because every later change causes a new event. There is one exception: the end of the stream can
-/// arrive in the same event as the last bytes, so the connection is then read to its end. On Windows only an operation that would block
-/// enables the next event.
+/// Readiness is edge-triggered: an event sets a flag, and an operation that would block clears it. On Unix a
+/// short read or write clears the flag too, which saves a system call, because every later change causes a
+/// new event. There is one exception: the end of the stream can arrive in the same event as the last bytes,
+/// so the connection is then read to its end. On Windows only an operation that would block enables the next
+/// event.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
@@ -66,7 +68,8 @@ pub(super) struct Connection {
     pub(super) connecting: bool,
     pub(super) readable: bool,
     pub(super) writable: bool,
-    /// Whether an event has announced the end of the stream. The connection must be read until the end appears.
+    /// Whether an event has announced the end of the stream. The connection must be read until the end
+    /// appears.
     pub(super) ending: bool,
     _not_inherited: NotInherited,
     socket: TcpStream,
@@ -85,16 +88,17 @@ pub(super) struct Connection {
     on_lane: bool,
     /// The packets that may have got lost on a lane that has failed.
     lost: Vec<Packet>,
-    /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on this connection.
+    /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on
+    /// this connection.
     pub(super) next_lane: Instant,
-    /// The address of the local end of a newly accepted lane (a faster path, such as RDMA). It is sent to the peer with the next status
-    /// response.
+    /// The address of the local end of a newly accepted lane (a faster path, such as RDMA). It is sent to the
+    /// peer with the next status response.
     pub(super) lane_answer: Option<LaneAddress>,
 }
 
 impl Connection {
-    /// Takes over a socket and registers it. An outbound connection starts as `connecting`, which includes the TLS
-    /// handshake.
+    /// Takes over a socket and registers it. An outbound connection starts as `connecting`, which includes
+    /// the TLS handshake.
     pub(super) fn new(
         mut socket: TcpStream,
         registry: &Registry,
@@ -115,7 +119,8 @@ impl Connection {
             direction,
             remote,
             connecting,
-            // No data is missed: the first readiness event also covers bytes that arrived before the socket was registered.
+            // No data is missed: the first readiness event also covers bytes that arrived before the socket
+            // was registered.
             readable: false,
             writable: !connecting,
             ending: false,
@@ -140,7 +145,8 @@ impl Connection {
         self
     }
 
-    /// Returns this connection's id, direction and remote address, which identify where a received message came from.
+    /// Returns this connection's id, direction and remote address, which identify where a received message
+    /// came from.
     pub(super) fn origin(&self) -> Origin {
         Origin { connection: self.id, direction: self.direction, address: self.remote }
     }
@@ -162,8 +168,8 @@ impl Connection {
         !queue.is_empty() && writable.unwrap_or(self.writable)
     }
 
-    /// Returns whether the next bytes of the queue go over the lane (a faster path, such as RDMA). A packet is never split between the lane
-    /// and the socket.
+    /// Returns whether the next bytes of the queue go over the lane (a faster path, such as RDMA). A packet
+    /// is never split between the lane and the socket.
     fn takes_lane(&self, queue: &SendQueue) -> bool {
         self.lane.as_ref().is_some_and(Attached::is_open) && (self.on_lane || !queue.is_started())
     }
@@ -217,7 +223,8 @@ impl Connection {
             return Err(error.into());
         }
         match self.socket.peer_addr() {
-            // Detect a socket that has connected to itself, which can happen if the destination is a local ephemeral port [HARD-24].
+            // Detect a socket that has connected to itself, which can happen if the destination is a local
+            // ephemeral port [HARD-24].
             Ok(peer) if self.socket.local_addr()? == peer => return Err(Closed::Itself),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Ok(false),
@@ -265,8 +272,8 @@ impl Connection {
         }
     }
 
-    /// Reads the available bytes, up to [`READ_BUDGET`]. Passes the payload of every complete packet to `deliver` in order, including those
-    /// before an error that ends the connection [WIRE-20].
+    /// Reads the available bytes, up to [`READ_BUDGET`]. Passes the payload of every complete packet to
+    /// `deliver` in order, including those before an error that ends the connection [WIRE-20].
     pub(super) fn receive(
         &mut self,
         buffer: &mut [u8],
@@ -301,7 +308,8 @@ impl Connection {
                 Ok(0) => return Err(Closed::EndOfStream),
                 Ok(count) => {
                     total += count;
-                    // A short read shows that nothing is left to read. This is not true with TLS, which may have buffered more bytes.
+                    // A short read shows that nothing is left to read. This is not true with TLS, which may
+                    // have buffered more bytes.
                     if cfg!(unix) && self.tls.is_none() && count < buffer.len() && !self.ending {
                         self.readable = false;
                     }
@@ -326,13 +334,14 @@ impl Connection {
         Ok(total)
     }
 
-    /// Returns whether data outside the send queue is still pending: buffered TLS bytes, or packets to resend after a lane has failed.
+    /// Returns whether data outside the send queue is still pending: buffered TLS bytes, or packets to resend
+    /// after a lane has failed.
     pub(super) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(Session::has_unsent) || !self.lost.is_empty()
     }
 
-    /// Writes packets until the socket or the lane is full, the queue is empty, or the limit per call is reached. Completed packets are
-    /// added to `done`.
+    /// Writes packets until the socket or the lane is full, the queue is empty, or the limit per call is
+    /// reached. Completed packets are added to `done`.
     pub(super) fn transmit(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> Result<(), Closed> {
         if self.takes_lane(queue)
             && let Some(lane) = &mut self.lane
@@ -364,7 +373,8 @@ impl Connection {
             };
             match result {
                 Ok(0) if self.tls.is_none() => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                // TLS accepted no bytes, because the handshake of this inbound connection is not complete yet.
+                // TLS accepted no bytes, because the handshake of this inbound connection is not complete
+                // yet.
                 Ok(0) if !queue.is_empty() => return Ok(()),
                 Ok(count) => {
                     total += count;
@@ -381,8 +391,8 @@ impl Connection {
     }
 }
 
-/// Encrypts and writes queued packets, and returns the number of bytes taken from the queue. As in the legacy library, two packets never
-/// share a TLS record.
+/// Encrypts and writes queued packets, and returns the number of bytes taken from the queue. As in the legacy
+/// library, two packets never share a TLS record.
 fn encrypt(
     tls: &mut Session,
     queue: &mut SendQueue,
@@ -402,10 +412,11 @@ fn encrypt(
     Ok(total)
 }
 
-/// Returns an error if `bytes` begins with a TLS ClientHello. Otherwise the receiver would parse it as the header of a packet of 66 KB or
-/// more, and wait for the rest of that packet [TLS-31].
+/// Returns an error if `bytes` begins with a TLS ClientHello. Otherwise the receiver would parse it as the
+/// header of a packet of 66 KB or more, and wait for the rest of that packet [TLS-31].
 pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
-    // Match a TLS handshake record that holds exactly one ClientHello, by comparing the record's length with the message's length.
+    // Match a TLS handshake record that holds exactly one ClientHello, by comparing the record's length with
+    // the message's length.
     if let &[0x16, 0x03, 0..=4, high, low, 0x01, 0, first, second, ..] = bytes
         && u16::from_be_bytes([high, low]).checked_sub(4) == Some(u16::from_be_bytes([first, second]))
     {
@@ -443,7 +454,8 @@ mod tests {
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(2));
     }
 
-    /// Writing to a closed connection returns an error. It raises no signal that would end the program [WIRE-17].
+    /// Writing to a closed connection returns an error. It raises no signal that would end the
+    /// program [WIRE-17].
     #[test]
     fn a_closed_peer_raises_no_signal() {
         let raised = Arc::new(AtomicBool::new(false));

@@ -1,4 +1,5 @@
-//! Limits the connections from non-members, decides which to close first, and reports closed connections to the operator.
+//! Limits the connections from non-members, decides which to close first, and reports closed connections to
+//! the operator.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,9 +15,11 @@ pub(super) const MAX_PER_ADDRESS: usize = 64;
 
 /// The shortest interval between two reports to the operator.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How long the first report about closed connections is delayed, so that one report covers a whole burst of them.
+/// How long the first report about closed connections is delayed, so that one report covers a whole burst of
+/// them.
 const BURST: Duration = Duration::from_secs(1);
-/// Closed connections are counted for at most `COUNTED` addresses, and a report lists at most `NAMED` addresses.
+/// Closed connections are counted for at most `COUNTED` addresses, and a report lists at most `NAMED`
+/// addresses.
 const COUNTED: usize = 256;
 const NAMED: usize = 3;
 
@@ -29,7 +32,8 @@ pub(super) enum CloseReason {
     Surplus,
 }
 
-/// Counts the connections that were closed, and reports once a minute how many there were and from which addresses.
+/// Counts the connections that were closed, and reports once a minute how many there were and from which
+/// addresses.
 #[derive(Debug)]
 pub(super) struct ClosedConnections {
     port: &'static str,
@@ -120,15 +124,18 @@ pub(super) enum AcceptDecision {
     Refuse,
 }
 
-/// Decides whether to accept a new connection from `ip`. `held` lists the open connections. `full` means that the total limit is reached,
-/// and `scarce` means that the process is running out of file descriptors [HARD-103].
+/// Decides whether to accept a new connection from `ip`. `held` lists the open connections. `full` means that
+/// the total limit is reached, and `scarce` means that the process is running out of file
+/// descriptors [HARD-103].
 ///
-/// At the limit, a connection from a member's address evicts an open connection. Connections that have carried no member's message are
-/// evicted first, starting with non-member addresses. Next come connections from `ip`, and then those of other members. In a tie, the
-/// connection that has been idle longest is evicted, because a network failure can leave half-open connections.
+/// At the limit, a connection from a member's address evicts an open connection. Connections that have
+/// carried no member's message are evicted first, starting with non-member addresses. Next come connections
+/// from `ip`, and then those of other members. In a tie, the connection that has been idle longest is
+/// evicted, because a network failure can leave half-open connections.
 ///
-/// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a connection from `ip` that has
-/// sent nothing. Clients send their request at once, so a silent connection is the least useful.
+/// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a
+/// connection from `ip` that has sent nothing. Clients send their request at once, so a silent connection is
+/// the least useful.
 pub(super) fn judge(
     ip: Ipv4Addr,
     held: &[Held],
@@ -145,8 +152,8 @@ pub(super) fn judge(
         return match held.iter().min_by_key(weight) {
             Some(weakest) if full || !weakest.is_member => AcceptDecision::Replace(weakest.token),
             None if full => AcceptDecision::Refuse,
-            // The connection comes from a member's address. Accept it even if file descriptors are scarce, because the last ones are
-            // reserved for members.
+            // The connection comes from a member's address. Accept it even if file descriptors are scarce,
+            // because the last ones are reserved for members.
             Some(_) | None => AcceptDecision::Accept,
         };
     }
@@ -167,7 +174,8 @@ pub(super) fn judge(
     silent.map_or(AcceptDecision::Refuse, |held| AcceptDecision::Replace(held.token))
 }
 
-/// Selects the connection to close when no file descriptor is left: the non-member connection that was silent longest.
+/// Selects the connection to close when no file descriptor is left: the non-member connection that was silent
+/// longest.
 pub(super) fn least_useful(held: &[Held]) -> Option<usize> {
     let non_members = held.iter().filter(|held| !held.is_member);
     non_members.min_by_key(|held| (held.has_spoken, held.heard)).map(|held| held.token)
@@ -218,8 +226,8 @@ mod tests {
         Held { token, from: ip(last), is_member: false, has_spoken: false, heard }
     }
 
-    /// Among non-members, the address with the most connections loses one, a silent one first. A new connection is
-    /// refused if its own address would then have as many [HARD-103].
+    /// Among non-members, the address with the most connections loses one, a silent one first. A new
+    /// connection is refused if its own address would then have as many [HARD-103].
     #[test]
     fn the_greediest_address_makes_room() {
         let mut all = [held(1, 1), held(2, 1), held(3, 1), held(4, 2), held(5, 2)];
@@ -238,7 +246,8 @@ mod tests {
         assert_eq!(least_useful(&all), Some(2));
     }
 
-    /// Connections of non-members are limited in total and per address. Addresses of members do not count [HARD-103].
+    /// Connections of non-members are limited in total and per address. Addresses of members do not
+    /// count [HARD-103].
     #[test]
     fn strangers_are_bounded() {
         let one_address: Vec<Held> = (0..MAX_PER_ADDRESS).map(|token| held(token, 1)).collect();
@@ -253,7 +262,8 @@ mod tests {
         assert_eq!(judge(ip(1), &many, |_| false, false, false), AcceptDecision::Replace(1));
     }
 
-    /// The last file descriptors are reserved for members, whose connections stay while there are others [HARD-103].
+    /// The last file descriptors are reserved for members, whose connections stay while there are
+    /// others [HARD-103].
     #[test]
     fn members_come_first() {
         let is_peer = |from| from == ip(1) || from == ip(2);

@@ -21,14 +21,14 @@ use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
 pub enum NetEvent {
     /// A decoded message from a packet with a correct checksum.
     Message {
-        /// The connection on which the message arrived. If the sender is a recognized member, the address is the member's known address,
-        /// which may differ from the source address.
+        /// The connection on which the message arrived. If the sender is a recognized member, the address is
+        /// the member's known address, which may differ from the source address.
         from: Origin,
         /// The message.
         message: Message,
     },
-    /// An attempt to connect to a peer failed, or the connection broke. The peer's host name should be resolved again [PROTO-158]. This
-    /// event occurs at most once per second for each peer.
+    /// An attempt to connect to a peer failed, or the connection broke. The peer's host name should be
+    /// resolved again [PROTO-158]. This event occurs at most once per second for each peer.
     Unreachable(MemberId),
 }
 
@@ -50,7 +50,8 @@ struct Notes {
     alert_size: Option<u64>,
     /// Whether a peer with an accepted certificate is recognized at any address.
     known_by_certificate: bool,
-    /// The announcements received in this pass of the poll loop, with one entry for each message that can carry an `Announcement`.
+    /// The announcements received in this pass of the poll loop, with one entry for each message that can
+    /// carry an `Announcement`.
     announcements: Vec<Option<Announcement>>,
     /// The feature bits that each peer has announced in its replies, by the peer's address.
     features: BTreeMap<SocketAddrV4, u64>,
@@ -65,7 +66,8 @@ struct Notes {
 pub(super) struct Arrived {
     pub(super) has_bytes: bool,
     pub(super) has_packet: bool,
-    /// Whether a packet came from a member. A member is recognized by its id, together with its address or certificate.
+    /// Whether a packet came from a member. A member is recognized by its id, together with its address or
+    /// certificate.
     pub(super) is_member: bool,
     member: Option<MemberId>,
 }
@@ -79,7 +81,8 @@ impl Reception {
         }
     }
 
-    /// Sets the current configuration number. Only messages of this configuration show that a peer is healthy.
+    /// Sets the current configuration number. Only messages of this configuration show that a peer is
+    /// healthy.
     pub(super) const fn enter(&mut self, configuration: u32) {
         self.notes.configuration = configuration;
     }
@@ -92,12 +95,14 @@ impl Reception {
         self.notes.announcements.clear();
     }
 
-    /// Returns the feature bits of the peer at this address, or `None` if the peer has sent no `Announcement`.
+    /// Returns the feature bits of the peer at this address, or `None` if the peer has sent no
+    /// `Announcement`.
     pub(super) fn features(&self, address: SocketAddrV4) -> Option<u64> {
         self.notes.features.get(&address).copied()
     }
 
-    /// Forgets the feature bits that were announced from `address`, because no peer uses that address any more.
+    /// Forgets the feature bits that were announced from `address`, because no peer uses that address any
+    /// more.
     pub(super) fn forget(&mut self, address: SocketAddrV4) {
         self.notes.features.remove(&address);
     }
@@ -114,7 +119,8 @@ impl Reception {
         std::mem::take(&mut self.notes.elsewhere)
     }
 
-    /// Reads messages from a connection. If an error occurs, the messages that arrived before it are still delivered.
+    /// Reads messages from a connection. If an error occurs, the messages that arrived before it are still
+    /// delivered.
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -208,15 +214,15 @@ impl Sink<'_> {
             self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
             self.notes.announcements.push(announcement);
         }
-        // Report the member's known address instead of the source address, because the engine uses the reported address to find the
-        // member's learn port.
+        // Report the member's known address instead of the source address, because the engine uses the
+        // reported address to find the member's learn port.
         let address = known_at.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
         self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())
     }
 
-    /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the peer's current address on
-    /// success [HARD-104].
+    /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the
+    /// peer's current address on success [HARD-104].
     fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
         let header = message.header();
         let source = *self.origin.address.ip();
@@ -242,8 +248,8 @@ impl Sink<'_> {
     }
 }
 
-/// Returns the address that an unknown sender reports for itself. The address is taken from the member list of a Bootstrap message, or from
-/// the `Announcement` of any other message.
+/// Returns the address that an unknown sender reports for itself. The address is taken from the member list
+/// of a Bootstrap message, or from the `Announcement` of any other message.
 fn claimed_address(
     message: &Message,
     announcement: Option<&Announcement>,
@@ -254,8 +260,8 @@ fn claimed_address(
     } else {
         announcement?.ip
     };
-    // Ignore addresses that are meaningful only to the sender: an IPv4 placeholder for an IPv6 address (0.0.0.0/8), or the loopback address
-    // of a remote host.
+    // Ignore addresses that are meaningful only to the sender: an IPv4 placeholder for an IPv6 address
+    // (0.0.0.0/8), or the loopback address of a remote host.
     (claimed.octets()[0] != 0 && (source.is_loopback() || !claimed.is_loopback())).then_some(claimed)
 }
 

@@ -1,4 +1,5 @@
-//! Handles hosts with several addresses, and members whose source address differs from the address at which they are reached.
+//! Handles hosts with several addresses, and members whose source address differs from the address at which
+//! they are reached.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -10,9 +11,9 @@ use crate::types::{Instant, MemberId};
 /// How long to wait for one address to respond before trying the next address, as in RFC 8305.
 pub const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Calls `attempt` for each address until a call succeeds. The first round has a short time limit, so that a silent address delays the
-/// others little. The second round uses `timeout`. If all calls fail, returns the error of the first address. Returns `None` if there are
-/// no addresses.
+/// Calls `attempt` for each address until a call succeeds. The first round has a short time limit, so that a
+/// silent address delays the others little. The second round uses `timeout`. If all calls fail, returns the
+/// error of the first address. Returns `None` if there are no addresses.
 pub fn try_each<T, E>(
     addresses: &[SocketAddrV4],
     timeout: Duration,
@@ -35,9 +36,10 @@ pub fn try_each<T, E>(
 impl PacketService {
     /// Sets all addresses of a peer. Its messages are accepted from any of them.
     ///
-    /// If the peer is disconnected and its host name has several addresses, this also starts connecting. After each failure the resolver
-    /// switches to the next address, so a working address is found before an election needs it. Transfers use only the working address,
-    /// because the other addresses may be stale and belong to another set.
+    /// If the peer is disconnected and its host name has several addresses, this also starts connecting.
+    /// After each failure the resolver switches to the next address, so a working address is found before an
+    /// election needs it. Transfers use only the working address, because the other addresses may be stale
+    /// and belong to another set.
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
         let Some(place) = self.peers.place(member) else { return };
         let peer = &self.peers[place];
@@ -56,13 +58,15 @@ impl PacketService {
         self.peers.place(member).is_some_and(|place| std::mem::take(&mut self.peers.host(place).has_answered))
     }
 
-    /// Sets whether a peer with an accepted certificate is recognized as a member regardless of its source address.
+    /// Sets whether a peer with an accepted certificate is recognized as a member regardless of its source
+    /// address.
     pub const fn set_known_by_certificate(&mut self, yes: bool) {
         self.reception.set_known_by_certificate(yes);
     }
 
-    /// Advertises `ip` to peers instead of the configured address, until the next [`announce`](Self::announce). If this replica is behind
-    /// NAT, a new member that it invites into the set needs `ip` to reach this replica's learn port.
+    /// Advertises `ip` to peers instead of the configured address, until the next
+    /// [`announce`](Self::announce). If this replica is behind NAT, a new member that it invites into the set
+    /// needs `ip` to reach this replica's learn port.
     pub const fn announce_address(&mut self, ip: Ipv4Addr) {
         if let Some(greeting) = &mut self.greeting {
             greeting.announcement.ip = ip;

@@ -17,11 +17,11 @@ use crate::engine::Direction;
 use crate::limits;
 use crate::types::Instant;
 
-/// The maximum number of TLS handshakes with non-members that are advanced in one pass of the poll loop. They are limited because each RSA
-/// signature takes about a millisecond.
+/// The maximum number of TLS handshakes with non-members that are advanced in one pass of the poll loop. They
+/// are limited because each RSA signature takes about a millisecond.
 const HANDSHAKE_BUDGET: usize = 4;
-/// The time limit for receiving a complete packet. The limit is at least two send timeouts, and grows by one second for every [`MIN_RATE`]
-/// bytes received [HARD-102].
+/// The time limit for receiving a complete packet. The limit is at least two send timeouts, and grows by one
+/// second for every [`MIN_RATE`] bytes received [HARD-102].
 const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be faster.
 const MIN_RATE: u64 = 16 * 1024;
@@ -31,8 +31,8 @@ pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) queue: SendQueue,
     heard: Instant,
-    /// When the receive timeout of the current packet started. It starts with the packet's first byte, or with the connection itself for
-    /// the first packet.
+    /// When the receive timeout of the current packet started. It starts with the packet's first byte, or
+    /// with the connection itself for the first packet.
     since: Instant,
     /// Whether a complete packet has arrived.
     has_spoken: bool,
@@ -41,9 +41,9 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    /// Returns the deadline for receiving the current packet, after which the connection is closed. The first packet is expected at once,
-    /// because a peer connects only when it has something to send. Between later packets, the peer may stay idle forever [WIRE-14]
-    /// [HARD-102].
+    /// Returns the deadline for receiving the current packet, after which the connection is closed. The first
+    /// packet is expected at once, because a peer connects only when it has something to send. Between later
+    /// packets, the peer may stay idle forever [WIRE-14] [HARD-102].
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
         let held = self.connection.buffered() as u64;
         let waits = !self.has_spoken || held > 0;
@@ -143,9 +143,9 @@ impl PacketService {
         }
     }
 
-    /// Closes inbound connections until the receive buffers fit into the memory limit. It closes non-members first, and larger buffers
-    /// before smaller ones [HARD-1]. Outbound connections count towards the limit but stay open, because there are few and each buffers at
-    /// most one packet.
+    /// Closes inbound connections until the receive buffers fit into the memory limit. It closes non-members
+    /// first, and larger buffers before smaller ones [HARD-1]. Outbound connections count towards the limit
+    /// but stay open, because there are few and each buffers at most one packet.
     pub(super) fn bound_memory(&mut self) {
         while self.held() > self.settings.receive_memory {
             let weight = |(&token, inbound): (&usize, &Inbound)| {
@@ -172,8 +172,8 @@ impl PacketService {
         self.agenda.unfinished = true;
     }
 
-    /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to free a descriptor [HARD-19]
-    /// [HARD-103].
+    /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to
+    /// free a descriptor [HARD-19] [HARD-103].
     pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
         self.listener.pause(now, "connections", error);
         if let Some(token) = connection_limits::least_useful(&self.held_connections()) {
@@ -249,8 +249,8 @@ impl PacketService {
         }
     }
 
-    /// Closes connections whose packet does not arrive in time, and reports closed connections to the operator
-    /// [HARD-102].
+    /// Closes connections whose packet does not arrive in time, and reports closed connections to the
+    /// operator [HARD-102].
     pub(super) fn close_silent(&mut self, now: Instant) {
         let timeout = self.settings.send_timeout;
         let is_late = |inbound: &Inbound| inbound.deadline(timeout).is_some_and(|deadline| deadline <= now);
@@ -268,7 +268,8 @@ impl PacketService {
         let remote = inbound.connection.remote;
         self.inbound.addresses.remove(&remote);
         self.ended.push(inbound.connection.id);
-        // The socket closes in both directions, so answers that are not written yet are lost [WIRE-19] [WIRE-27].
+        // The socket closes in both directions, so answers that are not written yet are
+        // lost [WIRE-19] [WIRE-27].
         self.stats.answers_dropped += inbound.queue.clear().len() as u64;
         if matches!(reason, Closed::Packet(_)) {
             self.stats.malformed_packets += 1;

@@ -23,10 +23,12 @@
 //! | [`tls`], `tls_peers.rs` | TLS, and what happens to refused peers |
 //! | [`learn`] | server and clients of the learn port |
 //!
-//! The packet service belongs to one thread. It gets the time as an argument, and blocks only in [`PacketService::wait`].
+//! The packet service belongs to one thread. It gets the time as an argument, and blocks only in
+//! [`PacketService::wait`].
 
 #![forbid(unsafe_code)]
-#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+// They panic if the output is closed or the disk is full [HARD-581].
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod address;
 pub mod admin;

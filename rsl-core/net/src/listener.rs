@@ -23,9 +23,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Listener {
     _not_inherited: NotInherited,
     socket: TcpListener,
-    /// Whether the socket is registered with the poller. The polling thread registers it in the first `accept`, because the thread that
-    /// starts the replica may exit early. Wine sometimes loses the poll requests of an exited thread, and the port would then never accept
-    /// a connection.
+    /// Whether the socket is registered with the poller. The polling thread registers it in the first
+    /// `accept`, because the thread that starts the replica may exit early. Wine sometimes loses the poll
+    /// requests of an exited thread, and the port would then never accept a connection.
     is_registered: bool,
     /// When to accept again. `None`: no connection is waiting.
     accept_at: Option<Instant>,
@@ -59,7 +59,8 @@ impl Listener {
         self.accept_at
     }
 
-    /// Accepts the next connection. Returns `None` if none is waiting, or while accepting is paused after a failure.
+    /// Accepts the next connection. Returns `None` if none is waiting, or while accepting is paused after a
+    /// failure.
     pub(crate) fn accept(
         &mut self,
         now: Instant,
@@ -82,7 +83,8 @@ impl Listener {
         Ok(None)
     }
 
-    /// Pauses accepting after `error`, and logs a warning. `what` describes the kind of connections in the warning.
+    /// Pauses accepting after `error`, and logs a warning. `what` describes the kind of connections in the
+    /// warning.
     pub(crate) fn pause(&mut self, now: Instant, what: &str, error: io::Error) {
         if let Some(left_out) = self.errors.allows(now, ()) {
             tracing::warn!(error = %limits::explain(error), left_out, "cannot accept {what}");

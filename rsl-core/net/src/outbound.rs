@@ -31,8 +31,8 @@ pub(super) struct Outbound {
     pub(super) next_attempt: Instant,
     /// The time of the last attempt to connect.
     last_attempt: Instant,
-    /// The backoff after a failed TLS handshake, which doubles with each failure. Only received data resets it, because a client finds out
-    /// only after the handshake that the server has rejected it [TLS-29].
+    /// The backoff after a failed TLS handshake, which doubles with each failure. Only received data resets
+    /// it, because a client finds out only after the handshake that the server has rejected it [TLS-29].
     tls_pause: Duration,
 }
 
@@ -55,7 +55,8 @@ impl Outbounds {
         self.all.get_mut(self.tokens.get(&token)?)
     }
 
-    /// The send queue for an address. If packets are queued, the next write opens a connection to that address.
+    /// The send queue for an address. If packets are queued, the next write opens a connection to that
+    /// address.
     pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
         &mut self.all.entry(address).or_default().queue
     }
@@ -75,9 +76,9 @@ impl Outbounds {
 }
 
 impl PacketService {
-    /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has sent an `Announcement`, the
-    /// replica reconnects even with nothing to send. A peer that has lost its disk thus discovers the existing set, instead of creating a
-    /// new set [HARD-395].
+    /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has
+    /// sent an `Announcement`, the replica reconnects even with nothing to send. A peer that has lost its
+    /// disk thus discovers the existing set, instead of creating a new set [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
@@ -142,8 +143,9 @@ impl PacketService {
         }
     }
 
-    /// Queues the `Greeting` as the first packet of a new connection, because the peer checks that message before it accepts others. It is
-    /// tracked like any other request, so a successful send marks the peer as connected.
+    /// Queues the `Greeting` as the first packet of a new connection, because the peer checks that message
+    /// before it accepts others. It is tracked like any other request, so a successful send marks the peer as
+    /// connected.
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
         let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
         else {
@@ -157,13 +159,15 @@ impl PacketService {
         }
     }
 
-    /// Returns the members whose connection has closed since the last call. Their queued packets were dropped, and packets in flight may be
-    /// lost. The result is always empty until [`announce`](Self::announce) is called.
+    /// Returns the members whose connection has closed since the last call. Their queued packets were
+    /// dropped, and packets in flight may be lost. The result is always empty until
+    /// [`announce`](Self::announce) is called.
     pub fn take_reset(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.outbound.reset)
     }
 
-    /// Closes the connection to a member, unless it is still being opened. The next packet opens a new connection.
+    /// Closes the connection to a member, unless it is still being opened. The next packet opens a new
+    /// connection.
     pub fn redial(&mut self, now: Instant, member: MemberId, events: &mut Vec<NetEvent>) {
         let address = self.peers.place(member).and_then(|place| self.peers[place].address());
         let is_open = |out: &Outbound| out.connection.as_ref().is_some_and(|open| !open.connecting);
@@ -172,8 +176,9 @@ impl PacketService {
         }
     }
 
-    /// Sets the addresses to which this replica's host name resolves. A replica that listens on all addresses uses them as source addresses
-    /// for its outbound connections. Existing connections from any other source address are replaced.
+    /// Sets the addresses to which this replica's host name resolves. A replica that listens on all addresses
+    /// uses them as source addresses for its outbound connections. Existing connections from any other source
+    /// address are replaced.
     pub fn set_own_addresses(
         &mut self,
         now: Instant,
@@ -194,8 +199,9 @@ impl PacketService {
         }
     }
 
-    /// Handles a closed outbound connection. Its queued packets are dropped to avoid duplicates, because the replica retries unanswered
-    /// messages anyway. The legacy library keeps such packets for the next connection [WIRE-25].
+    /// Handles a closed outbound connection. Its queued packets are dropped to avoid duplicates, because the
+    /// replica retries unanswered messages anyway. The legacy library keeps such packets for the next
+    /// connection [WIRE-25].
     pub(super) fn outbound_broke(
         &mut self,
         now: Instant,
@@ -230,7 +236,8 @@ impl PacketService {
                 self.agenda.unfinished = true;
             }
             is_call = connection.connecting && outbound.queue.is_empty();
-            // Delay the next attempt, to avoid reconnecting rapidly to a peer that refuses or closes connections [WIRE-26] [HARD-26].
+            // Delay the next attempt, to avoid reconnecting rapidly to a peer that refuses or closes
+            // connections [WIRE-26] [HARD-26].
             outbound.next_attempt = if connection.connecting {
                 self.stats.connect_failures += 1;
                 now + RECONNECT_PAUSE

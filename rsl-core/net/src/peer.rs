@@ -8,13 +8,15 @@ use crate::wire::DecodeError;
 
 /// The number of consecutive failures after which a peer is marked failed [WIRE-29].
 const FAILURES_TO_FAIL: u32 = 3;
-/// The backoff between sends to a failed peer [HARD-25] [HARD-353]. It is shorter than the engine's retry interval of one second, so every
-/// retry is sent, as in the legacy library. This matters because a set without a majority recovers only if a `StatusQuery` is delivered.
+/// The backoff between sends to a failed peer [HARD-25] [HARD-353]. It is shorter than the engine's retry
+/// interval of one second, so every retry is sent, as in the legacy library. This matters because a set
+/// without a majority recovers only if a `StatusQuery` is delivered.
 const BACK_OFF: Duration = Duration::from_millis(500);
 /// The shortest time between two reports that a peer is unreachable.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The unique id of a `Peer` value. When a `Peer` is replaced, the id keeps its old packets from being counted against the replacement.
+/// The unique id of a `Peer` value. When a `Peer` is replaced, the id keeps its old packets from being
+/// counted against the replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PeerKey(pub(super) u64);
 
@@ -68,8 +70,8 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Reports a message from the peer's address that is damaged or has an unknown version. The message is ignored
-    /// [HARD-391].
+    /// Reports a message from the peer's address that is damaged or has an unknown version. The message is
+    /// ignored [HARD-391].
     pub(super) fn tell_undecodable(&mut self, now: Instant, error: &DecodeError) {
         if let Some(left_out) = self.undecodable.allows(now, ()) {
             let member = self.node.id.to_string();
@@ -119,8 +121,8 @@ impl Peer {
         self.learn_port
     }
 
-    /// Sets the peer's resolved address, and returns whether the address has changed. A change resets the peer's counters and health
-    /// [PROTO-158].
+    /// Sets the peer's resolved address, and returns whether the address has changed. A change resets the
+    /// peer's counters and health [PROTO-158].
     pub(super) fn resolved(&mut self, key: PeerKey, address: SocketAddrV4, learn_port: u16) -> bool {
         let ip = *address.ip();
         let port = address.port();
@@ -167,22 +169,24 @@ impl Peer {
         fails
     }
 
-    /// Records that a packet is no longer outstanding, without counting a failure. For example, the packet was dropped because another
-    /// packet timed out [WIRE-24].
+    /// Records that a packet is no longer outstanding, without counting a failure. For example, the packet
+    /// was dropped because another packet timed out [WIRE-24].
     pub(super) fn finished(&mut self, now: Instant) {
         assert!(self.unsent > 0, "every packet finishes once");
         self.unsent -= 1;
         self.last_send = Some(now);
     }
 
-    /// Marks the peer as healthy, after a successful send or a received message with the current configuration number [WIRE-29].
+    /// Marks the peer as healthy, after a successful send or a received message with the current
+    /// configuration number [WIRE-29].
     pub(super) fn heard(&mut self) {
         self.failures = 0;
         self.failed_at = None;
     }
 
-    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The loss of a connected peer that has
-    /// answered (`has_answered`) is always reported, because that report can trigger a fail-over.
+    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The loss of
+    /// a connected peer that has answered (`has_answered`) is always reported, because that report can
+    /// trigger a fail-over.
     pub(super) fn report_unreachable(&mut self, now: Instant, has_answered: bool) -> bool {
         let was_alive = std::mem::take(&mut self.connected) && has_answered;
         if !was_alive && self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE) {
@@ -225,8 +229,8 @@ mod tests {
         Instant(0) + Duration::from_secs(seconds)
     }
 
-    /// Three consecutive failures mark the peer failed. Dropped packets do not count, and one success resets the
-    /// count [WIRE-29] [PROTO-107].
+    /// Three consecutive failures mark the peer failed. Dropped packets do not count, and one success resets
+    /// the count [WIRE-29] [PROTO-107].
     #[test]
     fn three_failures_in_a_row_mark_a_peer_failed() {
         let mut peer = peer(Ipv4Addr::LOCALHOST);
@@ -264,8 +268,8 @@ mod tests {
         assert!(unknown.health().needs_resolve);
     }
 
-    /// A failed peer is tried at most twice per second, and gets everything that is sent once per second [HARD-25]
-    /// [HARD-353] [PROTO-108].
+    /// A failed peer is tried at most twice per second, and gets everything that is sent once per
+    /// second [HARD-25] [HARD-353] [PROTO-108].
     #[test]
     fn failed_peers_are_tried_less_often() {
         let mut peer = peer(Ipv4Addr::LOCALHOST);

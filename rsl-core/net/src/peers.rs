@@ -1,4 +1,5 @@
-//! The peers of a replica. They are indexed, so that the work per packet does not grow with the number of peers.
+//! The peers of a replica. They are indexed, so that the work per packet does not grow with the number of
+//! peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -22,10 +23,11 @@ pub(super) struct Peers {
 /// Additional address information about a peer. The peer's current address is stored in `Peer`.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// All addresses of the peer, whether they are configured in the member list or resolved from its host name.
+    /// All addresses of the peer, whether they are configured in the member list or resolved from its host
+    /// name.
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// The latest source address, such as a proxy's, that the peer has used although it is not in `addresses`. The peer was recognized by
-    /// its certificate.
+    /// The latest source address, such as a proxy's, that the peer has used although it is not in
+    /// `addresses`. The peer was recognized by its certificate.
     pub(super) calls_from: Option<Ipv4Addr>,
     /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
@@ -49,7 +51,8 @@ impl Peers {
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
-            // Update the node even for a known peer. A non-voting member has a marker in its host name, which a promotion removes.
+            // Update the node even for a known peer. A non-voting member has a marker in its host name, which
+            // a promotion removes.
             peer.node = node.clone();
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
@@ -68,7 +71,8 @@ impl Peers {
         self.by_member.get(&member).copied()
     }
 
-    /// Mutable access to the peer at index `place`. Only [`resolve`](Self::resolve) may change its key or address.
+    /// Mutable access to the peer at index `place`. Only [`resolve`](Self::resolve) may change its key or
+    /// address.
     pub(super) fn at(&mut self, place: usize) -> &mut Peer {
         &mut self.list[place]
     }
@@ -77,7 +81,8 @@ impl Peers {
         &mut self.hosts[place]
     }
 
-    /// Returns the peer that a packet's `owner` key refers to, or `None` if that `Peer` was removed or replaced.
+    /// Returns the peer that a packet's `owner` key refers to, or `None` if that `Peer` was removed or
+    /// replaced.
     pub(super) fn owner(&mut self, key: Option<PeerKey>) -> Option<&mut Peer> {
         let place = *self.by_key.get(&key?)?;
         Some(self.at(place))
@@ -97,7 +102,8 @@ impl Peers {
         self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)
     }
 
-    /// Sets the resolved address of the peer at index `place`, and returns whether it has changed. See [`Peer::resolved`].
+    /// Sets the resolved address of the peer at index `place`, and returns whether it has changed. See
+    /// [`Peer::resolved`].
     pub(super) fn resolve(&mut self, place: usize, address: SocketAddrV4, learn_port: u16) -> bool {
         let key = self.new_key();
         let peer = &mut self.list[place];

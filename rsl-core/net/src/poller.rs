@@ -8,16 +8,18 @@ use mio::{Events, Poll, Registry, Token};
 
 use crate::threads::event_loop::Place;
 
-/// The number of poll tokens per connection. The even token is for its socket, and the next one is for its lane (a faster path, such as
-/// RDMA). The first two tokens are reserved for the waker and the listener.
+/// The number of poll tokens per connection. The even token is for its socket, and the next one is for its
+/// lane (a faster path, such as RDMA). The first two tokens are reserved for the waker and the listener.
 pub(crate) const TOKENS: usize = 2;
 
-/// How long the thread busy-polls for an expected message before it sleeps. Waking a sleeping processor can take about as long.
+/// How long the thread busy-polls for an expected message before it sleeps. Waking a sleeping processor can
+/// take about as long.
 const BRIEF_POLL: Duration = Duration::from_micros(100);
-/// Busy-polling stops after a wait that is longer than this: either messages are too rare, or other threads need the processor.
+/// Busy-polling stops after a wait that is longer than this: either messages are too rare, or other threads
+/// need the processor.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
-/// The backoff factor for busy-polling. If the thread is preempted for longer than [`SHORT_WAIT`] during a busy poll, it stops busy-polling
-/// for the duration of that poll multiplied by this factor.
+/// The backoff factor for busy-polling. If the thread is preempted for longer than [`SHORT_WAIT`] during a
+/// busy poll, it stops busy-polling for the duration of that poll multiplied by this factor.
 const POLL_PAUSE: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
@@ -57,7 +59,8 @@ pub(crate) struct Poller {
     next_token: usize,
     /// Whether the thread always busy-polls, which occupies a whole processor.
     spins: bool,
-    /// `expects` is set if a message is likely to come at once. `polls_from` is the earliest time at which the thread may busy-poll.
+    /// `expects` is set if a message is likely to come at once. `polls_from` is the earliest time at which
+    /// the thread may busy-poll.
     expects: bool,
     polls_from: Option<Instant>,
 }
@@ -113,8 +116,8 @@ impl Poller {
         self.expects = true;
     }
 
-    /// Waits for events. The caller gives the returned buffer back with [`handled`](Self::handled). Returns `None` if a shared event loop
-    /// polls the sockets, or if a signal interrupts the wait.
+    /// Waits for events. The caller gives the returned buffer back with [`handled`](Self::handled). Returns
+    /// `None` if a shared event loop polls the sockets, or if a signal interrupts the wait.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Option<Events>> {
         let Some(poll) = &mut self.poll else { return Ok(None) };
         let mut events = self.events.take().unwrap_or_else(|| Events::with_capacity(256));
@@ -132,8 +135,8 @@ impl Poller {
         }
     }
 
-    /// Takes the event buffer back, and grows it if it was full. A buffer that is too small causes extra passes of the poll loop, and each
-    /// pass visits all connections.
+    /// Takes the event buffer back, and grows it if it was full. A buffer that is too small causes extra
+    /// passes of the poll loop, and each pass visits all connections.
     pub(crate) fn handled(&mut self, events: Events) {
         let is_full = events.iter().count() == events.capacity();
         self.events = Some(if is_full { Events::with_capacity(4 * events.capacity()) } else { events });

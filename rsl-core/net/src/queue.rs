@@ -14,8 +14,8 @@ use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet
 /// The maximum number of buffers in one system call: header and message of 32 packets.
 const MAX_SLICES: usize = 64;
 
-/// A packet's transfer counts as long-running after this time. Progress before then says little about the peer, because the first bytes
-/// only fill the socket buffers.
+/// A packet's transfer counts as long-running after this time. Progress before then says little about the
+/// peer, because the first bytes only fill the socket buffers.
 pub(super) const LONG: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
@@ -30,7 +30,8 @@ impl Frame {
     pub(super) fn new(message: &Message, announcement: Option<&Announcement>) -> Result<Frame, EncodeError> {
         let bytes = message.encode_announcing(announcement)?;
         let tail = match message {
-            // Reuse the vote's checksum. It is correct, because this replica has either created or verified the vote [HARD-15].
+            // Reuse the vote's checksum. It is correct, because this replica has either created or verified
+            // the vote [HARD-15].
             Message::Vote(vote) => {
                 debug_assert!(vote.checksum_is_valid(), "a vote that peers would refuse");
                 Some(vote.header().checksum)
@@ -50,13 +51,16 @@ impl Frame {
 #[derive(Debug)]
 pub(super) struct Packet {
     frame: Frame,
-    /// When the packet times out. The send timeout starts at submission, and restarts whenever the queue makes progress [WIRE-23].
+    /// When the packet times out. The send timeout starts at submission, and restarts whenever the queue
+    /// makes progress [WIRE-23].
     pub(super) deadline: Instant,
     /// The peer against which this packet counts as outstanding. It is `None` for replies.
     pub(super) owner: Option<PeerKey>,
-    /// Whether this packet's timeout has been reported. A partly written packet stays queued after its timeout, until it is complete.
+    /// Whether this packet's timeout has been reported. A partly written packet stays queued after its
+    /// timeout, until it is complete.
     reported: bool,
-    /// The furthest offset in this packet that was written on any connection. Resending bytes below this offset does not count as progress.
+    /// The furthest offset in this packet that was written on any connection. Resending bytes below this
+    /// offset does not count as progress.
     reached: usize,
     /// When the first bytes of the packet were written.
     begun_at: Option<Instant>,
@@ -81,7 +85,8 @@ pub(super) struct SendQueue {
     packets: VecDeque<Packet>,
     written: usize,
     bytes: u64,
-    /// Whether a partly written packet has made progress since the last [`take_progress`](Self::take_progress).
+    /// Whether a partly written packet has made progress since the last
+    /// [`take_progress`](Self::take_progress).
     has_advanced: bool,
 }
 
@@ -91,7 +96,8 @@ impl SendQueue {
         self.packets.push_back(packet);
     }
 
-    /// Inserts `packet` at the front of a new connection's queue, unless it is already first. Returns whether the packet was inserted.
+    /// Inserts `packet` at the front of a new connection's queue, unless it is already first. Returns whether
+    /// the packet was inserted.
     pub(super) fn push_first(&mut self, packet: Packet) -> bool {
         assert_eq!(self.written, 0, "nothing has been written to a new connection");
         let frame = &packet.frame.message;
@@ -103,7 +109,8 @@ impl SendQueue {
         is_new
     }
 
-    /// Inserts `packets` at the front of the queue. If the first packet is partly written, they are inserted right after it.
+    /// Inserts `packets` at the front of the queue. If the first packet is partly written, they are inserted
+    /// right after it.
     pub(super) fn put_first(&mut self, packets: Vec<Packet>) {
         let place = usize::from(self.is_started());
         for packet in packets.into_iter().rev() {
@@ -144,8 +151,9 @@ impl SendQueue {
         slices
     }
 
-    /// Returns whether the queue has room for another pipelined log entry. The queue may hold twice the default pipelining `Window`, so
-    /// that other messages fit too. The first packet does not count towards the byte limit.
+    /// Returns whether the queue has room for another pipelined log entry. The queue may hold twice the
+    /// default pipelining `Window`, so that other messages fit too. The first packet does not count towards
+    /// the byte limit.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let window = Window::default();
         let first = self.packets.front().map_or(0, |first| first.frame.len());
@@ -179,8 +187,8 @@ impl SendQueue {
         assert_eq!(self.written, 0, "no more bytes are written than there were");
     }
 
-    /// Restarts the timeout of every queued packet if the last write made progress. Returns true if that progress was on a packet that has
-    /// been in transit for at least `LONG`.
+    /// Restarts the timeout of every queued packet if the last write made progress. Returns true if that
+    /// progress was on a packet that has been in transit for at least `LONG`.
     pub(super) fn take_progress(&mut self, now: Instant, timeout: Duration) -> bool {
         if !std::mem::take(&mut self.has_advanced) {
             return false;
@@ -197,8 +205,8 @@ impl SendQueue {
         self.written > 0
     }
 
-    /// Handles the end of the connection. The next connection sends the first packet again from its first byte
-    /// [WIRE-25].
+    /// Handles the end of the connection. The next connection sends the first packet again from its first
+    /// byte [WIRE-25].
     pub(super) fn rewind(&mut self) {
         self.written = 0;
     }
@@ -208,8 +216,8 @@ impl SendQueue {
         self.packets.iter().find(|packet| !packet.reported).map(|packet| packet.deadline)
     }
 
-    /// Removes the packets that have timed out, and returns their number. A partly written packet is counted but stays in the queue,
-    /// because the receiver expects the rest of it [WIRE-23].
+    /// Removes the packets that have timed out, and returns their number. A partly written packet is counted
+    /// but stays in the queue, because the receiver expects the rest of it [WIRE-23].
     pub(super) fn expire(&mut self, now: Instant) -> usize {
         let mut expired = 0;
         let partly = self.written > 0;
@@ -268,8 +276,8 @@ mod tests {
         decrees.iter().flat_map(|decree| encode(decree).to_vec()).collect()
     }
 
-    /// However many bytes the socket takes, the rest follows in order. A new connection starts with the first byte of
-    /// the incomplete packet [WIRE-21] [WIRE-25].
+    /// However many bytes the socket takes, the rest follows in order. A new connection starts with the first
+    /// byte of the incomplete packet [WIRE-21] [WIRE-25].
     #[test]
     fn packets_leave_in_order_and_restart_whole() {
         let whole = expected(&[1, 2, 3]);
@@ -289,8 +297,8 @@ mod tests {
         }
     }
 
-    /// On an inbound connection only the packet that timed out is dropped. A partly written packet is completed first
-    /// [WIRE-23] [WIRE-24].
+    /// On an inbound connection only the packet that timed out is dropped. A partly written packet is
+    /// completed first [WIRE-23] [WIRE-24].
     #[test]
     fn a_started_packet_is_finished_although_it_timed_out() {
         let mut queue = SendQueue::default();
@@ -309,8 +317,8 @@ mod tests {
         assert_eq!((done.len(), queue.len(), queue.bytes()), (2, 0, 0));
     }
 
-    /// A broadcast is encoded once and cannot change afterwards. The known checksum of a vote gives the same packet
-    /// header as a computed one [WIRE-22].
+    /// A broadcast is encoded once and cannot change afterwards. The known checksum of a vote gives the same
+    /// packet header as a computed one [WIRE-22].
     #[test]
     fn clones_of_a_frame_share_the_message() {
         let frame = Frame::new(&query(7), None).unwrap();
@@ -326,7 +334,8 @@ mod tests {
         assert_eq!(whole, crate::wire::encode_packet(&vote.encode().unwrap()).unwrap());
     }
 
-    /// Progress extends the timeout. Bytes that are resent on a new connection do not count as progress [WIRE-23].
+    /// Progress extends the timeout. Bytes that are resent on a new connection do not count as
+    /// progress [WIRE-23].
     #[test]
     fn only_new_bytes_extend_the_deadline() {
         let (mut queue, second) = (SendQueue::default(), Duration::from_secs(1));

@@ -12,8 +12,9 @@ use crate::wire::{EncodeError, Kind, Message};
 const MAX_ANSWERS: usize = 1024;
 
 impl PacketService {
-    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the connection given in `to`, and is
-    /// dropped if that connection is closed [WIRE-8] [WIRE-9]. Nothing is written before [`flush`](Self::flush).
+    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the
+    /// connection given in `to`, and is dropped if that connection is closed [WIRE-8] [WIRE-9]. Nothing is
+    /// written before [`flush`](Self::flush).
     ///
     /// # Errors
     /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
@@ -41,8 +42,8 @@ impl PacketService {
         Ok(())
     }
 
-    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are needed. The next
-    /// [`turn`](Self::turn) reports broken connections.
+    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are
+    /// needed. The next [`turn`](Self::turn) reports broken connections.
     pub fn flush(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         if self.agenda.has_packets {
             self.write(now, events);

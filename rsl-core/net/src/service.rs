@@ -29,17 +29,19 @@ use crate::threads::event_loop::Place;
 use crate::types::{Instant, MemberId, Node};
 use crate::wire::{Announcement, EncodeError, Message};
 
-/// All packet connections of a replica. The service accepts, connects, decodes, queues and writes [WIRE-13..30].
+/// All packet connections of a replica. The service accepts, connects, decodes, queues and writes
+/// [WIRE-13..30].
 ///
-/// One thread calls it in this order: [`wait`](Self::wait) until a socket is ready, [`turn`](Self::turn) to read
-/// messages and handle timers, any number of [`send`](Self::send), [`disconnect`](Self::disconnect) and setters, then
-/// [`flush`](Self::flush). Only `wait` blocks.
+/// One thread calls it in this order: [`wait`](Self::wait) until a socket is ready, [`turn`](Self::turn) to
+/// read messages and handle timers, any number of [`send`](Self::send), [`disconnect`](Self::disconnect) and
+/// setters, then [`flush`](Self::flush). Only `wait` blocks.
 #[derive(Debug)]
 pub struct PacketService {
     pub(super) settings: NetSettings,
     /// A connection is closed if the peer sends no TCP acknowledgement for this long.
     pub(super) stall_timeout: Duration,
-    /// The addresses to which this replica's host name resolves. See [`set_own_addresses`](Self::set_own_addresses).
+    /// The addresses to which this replica's host name resolves. See
+    /// [`set_own_addresses`](Self::set_own_addresses).
     pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
     pub(super) poller: Poller,
     pub(super) listener: Listener,
@@ -47,12 +49,14 @@ pub struct PacketService {
     pub(super) outbound: Outbounds,
     pub(super) peers: Peers,
     pub(super) reception: Reception,
-    /// The first message on each new connection, which describes this replica. `None` if the service imitates a legacy replica.
+    /// The first message on each new connection, which describes this replica. `None` if the service imitates
+    /// a legacy replica.
     pub(super) greeting: Option<Greeting>,
     pub(super) security: Security,
     pub(super) lanes: Offers,
     pub(super) agenda: Agenda,
-    /// `ended` collects the connections that have closed. `turn` moves them to `reported_ends`, which `take_ended` returns.
+    /// `ended` collects the connections that have closed. `turn` moves them to `reported_ends`, which
+    /// `take_ended` returns.
     pub(super) ended: Vec<ConnectionId>,
     reported_ends: Vec<ConnectionId>,
     pub(super) stats: NetStats,
@@ -68,8 +72,8 @@ pub(super) struct Greeting {
 }
 
 impl PacketService {
-    /// Starts the service on the address in `settings`. The call blocks while it retries a failed bind, for at most
-    /// `bind_retry.attempts * bind_retry.pause`. Setting `stop` ends the retries [WIRE-2] [WIRE-6].
+    /// Starts the service on the address in `settings`. The call blocks while it retries a failed bind, for
+    /// at most `bind_retry.attempts * bind_retry.pause`. Setting `stop` ends the retries [WIRE-2] [WIRE-6].
     ///
     /// # Errors
     /// When the poller, the waker or the listener cannot be created.
@@ -77,8 +81,8 @@ impl PacketService {
         PacketService::start_at(settings, None, stop)
     }
 
-    /// Like [`start`](Self::start), optionally on the shared event loop `place`. That loop then polls the sockets and calls
-    /// [`ready`](Self::ready), so [`wait`](Self::wait) is not used.
+    /// Like [`start`](Self::start), optionally on the shared event loop `place`. That loop then polls the
+    /// sockets and calls [`ready`](Self::ready), so [`wait`](Self::wait) is not used.
     pub fn start_at(
         settings: NetSettings,
         place: Option<Place>,
@@ -117,13 +121,14 @@ impl PacketService {
         self.security = Security::new(tls);
     }
 
-    /// Sets the stall timeout of new connections. A connection, busy or idle, is replaced if the peer sends no TCP acknowledgement for this
-    /// long.
+    /// Sets the stall timeout of new connections. A connection, busy or idle, is replaced if the peer sends
+    /// no TCP acknowledgement for this long.
     pub const fn set_stall_timeout(&mut self, timeout: Duration) {
         self.stall_timeout = timeout;
     }
 
-    /// Returns the members for which a long-running send or receive of a packet has made progress since the last call.
+    /// Returns the members for which a long-running send or receive of a packet has made progress since the
+    /// last call.
     pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.reception.moving)
     }
@@ -133,7 +138,8 @@ impl PacketService {
         self.poller.set_spinning(yes);
     }
 
-    /// Hints that a message or a wake-up is imminent, so the next [`wait`](Self::wait) may busy-poll briefly before it sleeps.
+    /// Hints that a message or a wake-up is imminent, so the next [`wait`](Self::wait) may busy-poll briefly
+    /// before it sleeps.
     pub const fn expect_message(&mut self) {
         self.poller.expect_message();
     }
@@ -143,13 +149,14 @@ impl PacketService {
         self.lanes = Offers::of(LaneKind::Given(lanes));
     }
 
-    /// Lets this service send and receive packets over `trunks`. `place` is the caller's handle to the event loop, and the caller must pass
-    /// the notifications for that handle to [`lane_ready`](Self::lane_ready).
+    /// Lets this service send and receive packets over `trunks`. `place` is the caller's handle to the event
+    /// loop, and the caller must pass the notifications for that handle to [`lane_ready`](Self::lane_ready).
     pub fn set_trunks(&mut self, trunks: Arc<Trunks>, place: Place) {
         self.lanes = Offers::of(LaneKind::Trunks(Access::new(trunks, place)));
     }
 
-    /// The address of the listener. If the configured port is 0, the result holds the port that the system has assigned.
+    /// The address of the listener. If the configured port is 0, the result holds the port that the system
+    /// has assigned.
     ///
     /// # Errors
     /// When the system does not report the address.
@@ -163,8 +170,9 @@ impl PacketService {
         self.poller.waker()
     }
 
-    /// Sets the number and the other members of the configuration that currently votes. A peer whose `Node` is unchanged keeps its counters
-    /// and resolved address. All other peers start with fresh state [PROTO-158].
+    /// Sets the number and the other members of the configuration that currently votes. A peer whose `Node`
+    /// is unchanged keeps its counters and resolved address. All other peers start with fresh
+    /// state [PROTO-158].
     pub fn set_peers(&mut self, configuration: u32, peers: &[Node]) {
         self.reception.enter(configuration);
         self.peers.replace(peers);
@@ -190,9 +198,9 @@ impl PacketService {
         self.peers.place(member).map(|place| &self.peers[place].node)
     }
 
-    /// Sets the `Announcement` that is attached to all later messages that can carry one [V7-1]. `greeting` is a StatusQuery, and is sent
-    /// first on every new connection so that both ends can validate their peer at once. A legacy replica treats the greeting as an ordinary
-    /// query.
+    /// Sets the `Announcement` that is attached to all later messages that can carry one [V7-1]. `greeting`
+    /// is a StatusQuery, and is sent first on every new connection so that both ends can validate their peer
+    /// at once. A legacy replica treats the greeting as an ordinary query.
     ///
     /// # Errors
     /// When the greeting cannot be encoded in its protocol version.
@@ -208,15 +216,15 @@ impl PacketService {
         Ok(())
     }
 
-    /// Returns the announcements received in the last [`turn`](Self::turn), in order of arrival. Each message that can carry an
-    /// announcement has an entry, which is `None` if the sender attached none.
+    /// Returns the announcements received in the last [`turn`](Self::turn), in order of arrival. Each message
+    /// that can carry an announcement has an entry, which is `None` if the sender attached none.
     pub fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
         self.reception.take_announcements()
     }
 
-    /// Raises the size limit for received packets on all connections. A value below the current limit is ignored. A replica needs this if
-    /// its log contains an entry that exceeds the configured limit, because it must be able to receive promises that carry that
-    /// entry [DEC-19] [HARD-558].
+    /// Raises the size limit for received packets on all connections. A value below the current limit is
+    /// ignored. A replica needs this if its log contains an entry that exceeds the configured limit, because
+    /// it must be able to receive promises that carry that entry [DEC-19] [HARD-558].
     pub fn raise_limit(&mut self, limit: u64) {
         self.settings.packet_limit = self.settings.packet_limit.max(limit);
         let inbound = self.inbound.iter_mut().map(|(_, inbound)| &mut inbound.connection);
@@ -240,7 +248,8 @@ impl PacketService {
         self.peers.iter().map(link).collect()
     }
 
-    /// Whether any connected peer has sent no `Announcement`. Such a peer is a legacy replica, or has not answered yet.
+    /// Whether any connected peer has sent no `Announcement`. Such a peer is a legacy replica, or has not
+    /// answered yet.
     pub fn has_legacy_peers(&self) -> bool {
         self.peers.iter().any(|peer| {
             peer.connected && peer.address().is_some_and(|address| self.reception.features(address).is_none())
@@ -259,12 +268,14 @@ impl PacketService {
         self.peers.iter().map(Peer::health).collect()
     }
 
-    /// Returns the peers that have connected from an unexpected address since the last call, each with that address [HARD-104].
+    /// Returns the peers that have connected from an unexpected address since the last call, each with that
+    /// address [HARD-104].
     pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
         self.reception.take_elsewhere()
     }
 
-    /// Returns whether this replica can send to some peer, but has no inbound connection from any member [HARD-104].
+    /// Returns whether this replica can send to some peer, but has no inbound connection from any
+    /// member [HARD-104].
     pub fn lacks_inbound_peers(&self) -> bool {
         self.peers.iter().any(|peer| peer.connected)
             && !self.inbound.values().any(|inbound| inbound.is_member)
@@ -276,8 +287,8 @@ impl PacketService {
         NetStats { inbound: self.inbound.len() as u64, receiving: self.held(), ..self.stats }
     }
 
-    /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The events of
-    /// a connection are in order of arrival.
+    /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The
+    /// events of a connection are in order of arrival.
     pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.reception.begin_turn();
         self.end_refused(now, events);
@@ -287,9 +298,9 @@ impl PacketService {
         self.reported_ends = std::mem::take(&mut self.ended);
     }
 
-    /// Returns the connections that closed during the last call of [`turn`](Self::turn), or between the last two calls. No later event
-    /// refers to these connections. That includes events from a connection's lane (a faster second path), which shares the connection's id
-    /// and closes with it.
+    /// Returns the connections that closed during the last call of [`turn`](Self::turn), or between the last
+    /// two calls. No later event refers to these connections. That includes events from a connection's lane
+    /// (a faster second path), which shares the connection's id and closes with it.
     pub fn take_ended(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.reported_ends)
     }
@@ -305,7 +316,8 @@ impl PacketService {
         self.write(now, events);
     }
 
-    /// Closes an inbound connection and drops everything queued on it. Outbound connections stay open [HARD-23].
+    /// Closes an inbound connection and drops everything queued on it. Outbound connections stay
+    /// open [HARD-23].
     pub fn disconnect(&mut self, id: ConnectionId) {
         if let Ok(token) = usize::try_from(id.0) {
             self.close_inbound(token, &Closed::Stranger);

@@ -1,4 +1,5 @@
-//! Creates listening sockets and outbound packet sockets, and sets their options. Binding a listening socket is retried if it fails.
+//! Creates listening sockets and outbound packet sockets, and sets their options. Binding a listening socket
+//! is retried if it fails.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
@@ -84,8 +85,8 @@ pub(super) fn write_in_time(socket: &Socket, slices: &[IoSlice<'_>]) -> io::Resu
 /// The functions that get and set one timeout of a socket.
 type Timeout = (fn(&Socket) -> io::Result<Option<Duration>>, fn(&Socket, Option<Duration>) -> io::Result<()>);
 
-/// Repeats `call` when a signal interrupts it, but only for the rest of the socket's timeout. A plain retry would restart the timeout,
-/// which would then never expire while a profiler signals the thread.
+/// Repeats `call` when a signal interrupts it, but only for the rest of the socket's timeout. A plain retry
+/// would restart the timeout, which would then never expire while a profiler signals the thread.
 fn in_time(
     socket: &Socket,
     (get, set): Timeout,
@@ -102,7 +103,8 @@ fn in_time(
     let timeout = get(socket)?;
     while is_interrupted(&result) {
         result = match timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())) {
-            // Report a timeout if almost no time is left, because a socket timeout of zero would mean no time limit.
+            // Report a timeout if almost no time is left, because a socket timeout of zero would mean no time
+            // limit.
             Some(left) if left < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
             left => set(socket, left).and_then(|()| call()),
         };
@@ -135,9 +137,9 @@ pub(super) enum Service {
 
 /// Creates a non-blocking listener. Retries according to `retry`, and stops early when `stop` is set.
 ///
-/// On Unix, SO_REUSEADDR is set. It does not allow two listeners on one port there. It only allows a restarted
-/// replica to listen while old connections are in TIME_WAIT, which Windows allows without the option. On Windows the
-/// option is not set, because it would let another process take the port [WIRE-15].
+/// On Unix, SO_REUSEADDR is set. It does not allow two listeners on one port there. It only allows a
+/// restarted replica to listen while old connections are in TIME_WAIT, which Windows allows without the
+/// option. On Windows the option is not set, because it would let another process take the port [WIRE-15].
 pub(super) fn listen(
     address: SocketAddrV4,
     service: Service,
@@ -150,7 +152,8 @@ pub(super) fn listen(
     loop {
         match try_listen(address, service) {
             Ok(listener) => return Ok(listener),
-            // Fail at once if the system has run out of resources. The retries are meant for an address that is still in use.
+            // Fail at once if the system has run out of resources. The retries are meant for an address that
+            // is still in use.
             Err(error) if limits::is_exhausted(&error) => return Err(limits::explain(error)),
             Err(error) if attempt >= retry.attempts || stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => {
@@ -187,8 +190,8 @@ fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener
     Ok(socket.into())
 }
 
-/// Starts a connection from `local` (any port) to `remote`. It is complete when the socket becomes writable [WIRE-3]
-/// [PROTO-39] [HARD-20].
+/// Starts a connection from `local` (any port) to `remote`. It is complete when the socket becomes
+/// writable [WIRE-3] [PROTO-39] [HARD-20].
 pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpStream> {
     let local = real(SocketAddrV4::new(local, 0));
     let remote = real(remote);
@@ -206,8 +209,9 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     Ok(socket.into())
 }
 
-/// Selects the source address for a connection to `remote`, or returns `None` to let the system choose. `listed` holds the addresses of
-/// this replica's host name. Peers accept only these source addresses, even if the replica listens on all addresses.
+/// Selects the source address for a connection to `remote`, or returns `None` to let the system choose.
+/// `listed` holds the addresses of this replica's host name. Peers accept only these source addresses, even
+/// if the replica listens on all addresses.
 pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
     let first = real_ip(*listed.first()?);
     let remote = real(remote);
@@ -225,9 +229,10 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
     listed.iter().copied().find(fits)
 }
 
-/// Compares two possible source addresses: `listed` comes from this replica's host name, and `usual` is the system's default. Returns
-/// whether `listed` shares at least as long a network prefix with `remote` as `usual` does. The check is needed because a host name may
-/// resolve differently here than at the peers, for example to loopback.
+/// Compares two possible source addresses: `listed` comes from this replica's host name, and `usual` is the
+/// system's default. Returns whether `listed` shares at least as long a network prefix with `remote` as
+/// `usual` does. The check is needed because a host name may resolve differently here than at the peers, for
+/// example to loopback.
 fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     let common_bits = |ip| match (ip, remote) {
         (IpAddr::V4(ip), IpAddr::V4(remote)) => {
@@ -241,8 +246,9 @@ fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     listed.is_loopback() == remote.is_loopback() && common_bits(listed) >= common_bits(usual)
 }
 
-/// Makes a connection fail if the peer sends no TCP acknowledgement for `limit`. Keep-alive probes cover idle connections, and keep
-/// firewalls from dropping them. By default, Linux would retry for 15 minutes. Windows gives up after about 20 s, or ten probes.
+/// Makes a connection fail if the peer sends no TCP acknowledgement for `limit`. Keep-alive probes cover idle
+/// connections, and keep firewalls from dropping them. By default, Linux would retry for 15 minutes. Windows
+/// gives up after about 20 s, or ten probes.
 pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
     let second = Duration::from_secs(1);
     let probes = TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second);

@@ -1,6 +1,7 @@
 //! Counters of the packet service.
 
-/// The counters of the packet service since its start. All of them only grow, except the two gauges at the end.
+/// The counters of the packet service since its start. All of them only grow, except the two gauges at the
+/// end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetStats {
     /// Packets with correct framing and checksum.
@@ -29,7 +30,8 @@ pub struct NetStats {
     pub requests_skipped: u64,
     /// Connections accepted.
     pub accepted: u64,
-    /// Connections refused or closed because of a limit, or because their address was already in use [WIRE-16].
+    /// Connections refused or closed because of a limit, or because their address was already in
+    /// use [WIRE-16].
     pub refused: u64,
     /// Outbound connections established.
     pub connected: u64,

@@ -1,4 +1,5 @@
-//! Reports peers whose certificates are rejected, and checks the open connections again after the TLS settings change.
+//! Reports peers whose certificates are rejected, and checks the open connections again after the TLS
+//! settings change.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -37,8 +38,8 @@ impl Security {
 }
 
 impl PacketService {
-    /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does nothing unless
-    /// `Tls::set_end_refused` is enabled [TLS-24].
+    /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does
+    /// nothing unless `Tls::set_end_refused` is enabled [TLS-24].
     pub(super) fn end_refused(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         if !self.security.tls.ends_refused() {
             return;

@@ -1,5 +1,5 @@
-//! Decides when the packet service must run a *turn*, which is one pass of its poll loop. A turn is triggered by an I/O event, a wake-up or
-//! a timer.
+//! Decides when the packet service must run a *turn*, which is one pass of its poll loop. A turn is triggered
+//! by an I/O event, a wake-up or a timer.
 
 use std::io;
 use std::time::Duration;
@@ -11,13 +11,14 @@ use super::poller::TOKENS;
 use super::service::PacketService;
 use crate::types::Instant;
 
-/// The longest interval between two scans of all connections. Offers of lanes (faster paths to peers) have no timer of their own, and rely
-/// on this periodic scan.
+/// The longest interval between two scans of all connections. Offers of lanes (faster paths to peers) have no
+/// timer of their own, and rely on this periodic scan.
 const LONGEST_SKIP: Duration = Duration::from_millis(100);
 
-/// Tracks pending network work, so that `PacketService::turn` and `flush` can skip the connections when there is none. More than half of
-/// the calls of `turn` are triggered by the log or the application, not by the network. With many replicas in a process, scanning the
-/// connections in those calls would waste a tenth of the processor time on cache misses.
+/// Tracks pending network work, so that `PacketService::turn` and `flush` can skip the connections when there
+/// is none. More than half of the calls of `turn` are triggered by the log or the application, not by the
+/// network. With many replicas in a process, scanning the connections in those calls would waste a tenth of
+/// the processor time on cache misses.
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     /// A socket or lane is ready, or a setting has changed.
@@ -26,8 +27,8 @@ pub(super) struct Agenda {
     pub(super) has_packets: bool,
     /// The last `turn` or `write` has left work undone, so `turn` must be called again at once.
     pub(super) unfinished: bool,
-    /// The earliest deadline of all connections, computed after each write. It stays current because only `turn` and submitted packets add
-    /// deadlines, and both are followed by a write.
+    /// The earliest deadline of all connections, computed after each write. It stays current because only
+    /// `turn` and submitted packets add deadlines, and both are followed by a write.
     timer: Option<Instant>,
     /// When `PacketService::turn` last processed the connections.
     looked_at: Instant,
@@ -41,7 +42,8 @@ impl Agenda {
 }
 
 impl PacketService {
-    /// Returns whether the current pass of the poll loop has to process the connections. If so, clears the flags for pending work.
+    /// Returns whether the current pass of the poll loop has to process the connections. If so, clears the
+    /// flags for pending work.
     pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
         let is_due = self.agenda.has_news
             || self.deadline().is_some_and(|deadline| deadline <= now)
@@ -54,8 +56,8 @@ impl PacketService {
         is_due
     }
 
-    /// Returns when [`turn`](Self::turn) must run next, even if no I/O event arrives. A past time means at once, and `None` means that no
-    /// timer is pending.
+    /// Returns when [`turn`](Self::turn) must run next, even if no I/O event arrives. A past time means at
+    /// once, and `None` means that no timer is pending.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.agenda.unfinished || self.agenda.has_packets {
@@ -82,8 +84,8 @@ impl PacketService {
         self.agenda.has_packets = false;
     }
 
-    /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit). The
-    /// caller computes the timeout from [`deadline`](Self::deadline) and its own timers.
+    /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit).
+    /// The caller computes the timeout from [`deadline`](Self::deadline) and its own timers.
     ///
     /// # Errors
     /// When the system's poll fails permanently.

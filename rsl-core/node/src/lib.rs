@@ -1,6 +1,9 @@
-//! The decisions of a replica, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
+//! The decisions of a replica, without threads, sockets or clocks. The replica, the simulator and the model
+//! check run this code.
 //!
-//! A node has two halves, which run concurrently and share a [`NodeState`]. [`ReplicaNode`] takes a [`NodeEvent`] and returns [`Action`]s, and [`Executor`] calls the application. Each folder uses only those above it in this table, which `cargo xtask tidy` checks:
+//! A node has two halves, which run concurrently and share a [`NodeState`]. [`ReplicaNode`] takes a
+//! [`NodeEvent`] and returns [`Action`]s, and [`Executor`] calls the application. Each folder uses only those
+//! above it in this table, which `cargo xtask tidy` checks:
 //!
 //! | folder | job |
 //! |---|---|
@@ -16,7 +19,8 @@
 //! Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
-#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+// They panic if the output is closed or the disk is full [HARD-581].
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod execution;

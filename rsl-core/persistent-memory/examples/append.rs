@@ -1,5 +1,5 @@
-//! How long it takes to make a 512-byte record durable. Argument: a directory in persistent memory, or in ordinary memory such as
-//! /dev/shm, where it shows the cost of the instructions alone.
+//! How long it takes to make a 512-byte record durable. Argument: a directory in persistent memory, or in
+//! ordinary memory such as /dev/shm, where it shows the cost of the instructions alone.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -11,8 +11,8 @@ use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, 
 
 use crate::map::Map;
 
-/// Persistent memory with a file system (DAX). A file is mapped at its first sync, with the size that it has then; what is written
-/// there later is durable without a system call.
+/// Persistent memory with a file system (DAX). A file is mapped at its first sync, with the size that it has
+/// then; what is written there later is durable without a system call.
 #[derive(Clone, Copy, Debug)]
 pub struct PersistentMemory {
     is_persistent: bool,
@@ -25,7 +25,8 @@ impl PersistentMemory {
         PersistentMemory { is_persistent: true }
     }
 
-    /// Ordinary memory is good enough. **It loses everything with the power**: use it to measure what persistent memory would do.
+    /// Ordinary memory is good enough. **It loses everything with the power**: use it to measure what
+    /// persistent memory would do.
     #[must_use]
     pub const fn simulated() -> PersistentMemory {
         PersistentMemory { is_persistent: false }

@@ -1,5 +1,5 @@
-//! Files in persistent memory, for the journal of a replica: a write is durable as soon as the processor has written its cache
-//! lines back, without a system call.
+//! Files in persistent memory, for the journal of a replica: a write is durable as soon as the processor has
+//! written its cache lines back, without a system call.
 //!
 //! | file | job |
 //! |---|---|

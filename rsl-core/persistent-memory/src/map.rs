@@ -18,12 +18,13 @@ pub(crate) struct Map {
 
 // SAFETY: the mapping belongs to no thread. `write` copies into it without a reference to its bytes.
 unsafe impl Send for Map {}
-// SAFETY: as above. Writes from several threads to the same place would mix, but the journal that owns the file has one writer.
+// SAFETY: as above. Writes from several threads to the same place would mix, but the journal that owns the
+// file has one writer.
 unsafe impl Sync for Map {}
 
 impl Map {
-    /// Maps the first `length` bytes. If the memory must be persistent, the file system has to support that: then the names and
-    /// blocks of the file are durable as well before a write returns.
+    /// Maps the first `length` bytes. If the memory must be persistent, the file system has to support that:
+    /// then the names and blocks of the file are durable as well before a write returns.
     pub(crate) fn new(file: &File, length: usize, is_persistent: bool) -> io::Result<Map> {
         let flush = Flush::detect()?;
         let flags = if is_persistent { MapFlags::SHARED_VALIDATE | MapFlags::SYNC } else { MapFlags::SHARED };
@@ -49,8 +50,8 @@ impl Map {
     /// If the range is not inside the mapping.
     pub(crate) fn write(&self, offset: usize, bytes: &[u8]) {
         assert!(offset <= self.length && bytes.len() <= self.length - offset, "a write inside the mapping");
-        // SAFETY: the range is inside the mapping, which is valid as long as `self`. `bytes` cannot overlap it, because no
-        // reference to the mapping exists.
+        // SAFETY: the range is inside the mapping, which is valid as long as `self`. `bytes` cannot overlap
+        // it, because no reference to the mapping exists.
         unsafe {
             let to = self.start.add(offset).as_ptr();
             std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());

@@ -53,7 +53,8 @@ impl Buffers {
     /// The bytes of a buffer that the card does not have.
     pub(crate) fn bytes(&mut self, index: usize) -> &mut [u8] {
         let buffer = &mut self.memory[index * SIZE..][..SIZE];
-        // SAFETY: `UnsafeCell<u8>` has the layout of `u8`, and `buffer` is borrowed for as long as the result.
+        // SAFETY: `UnsafeCell<u8>` has the layout of `u8`, and `buffer` is borrowed for as long as the
+        // result.
         unsafe { std::slice::from_raw_parts_mut(buffer.as_mut_ptr().cast::<u8>(), SIZE) }
     }
 }

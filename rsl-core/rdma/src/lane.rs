@@ -1,7 +1,8 @@
 //! A stream of bytes over a queue pair.
 //!
-//! The peer must have a buffer ready for each message. So both sides count the buffers of the other one: each message says how
-//! many have become free since the last one. When there is nothing else to say, an empty message does.
+//! The peer must have a buffer ready for each message. So both sides count the buffers of the other one: each
+//! message says how many have become free since the last one. When there is nothing else to say, an empty
+//! message does.
 
 use std::io::{self, IoSlice};
 use std::net::Ipv6Addr;
@@ -47,7 +48,8 @@ impl RdmaLane {
         Ok(RdmaLane { pair, source, own, credits: DEPTH, freed: 0, current: None })
     }
 
-    /// Takes note of what has arrived: credits and bytes. Returns false if there is nothing new; an event follows then.
+    /// Takes note of what has arrived: credits and bytes. Returns false if there is nothing new; an event
+    /// follows then.
     fn progress(&mut self) -> io::Result<bool> {
         let before = self.pair.arrived.len();
         if !self.pair.poll()? && self.pair.is_idle()? {

@@ -1,5 +1,5 @@
-//! RDMA between the replicas of a set: their packets take a reliable connection of the network card, without the system's
-//! TCP. It also works over Ethernet (RoCE).
+//! RDMA between the replicas of a set: their packets take a reliable connection of the network card, without
+//! the system's TCP. It also works over Ethernet (RoCE).
 //!
 //! | file | job |
 //! |---|---|
@@ -9,7 +9,8 @@
 //! | `buffers.rs` | memory that the network card reads and writes |
 //! | `removal.rs` | destroys the objects of a device that may have been removed |
 //!
-//! It works on Linux, in builds with the feature `verbs`. Elsewhere [`Rdma::open`] fails with an error that says so.
+//! It works on Linux, in builds with the feature `verbs`. Elsewhere [`Rdma::open`] fails with an error that
+//! says so.
 
 #[cfg(all(target_os = "linux", feature = "verbs"))]
 mod buffers;
@@ -53,8 +54,9 @@ pub struct Rdma {
 }
 
 impl Rdma {
-    /// Opens the port of a network card that has the address `ip`, which should be the address of the replica. `device` is the
-    /// name of the card if several have it, or if its ports have no IP addresses (InfiniBand).
+    /// Opens the port of a network card that has the address `ip`, which should be the address of the
+    /// replica. `device` is the name of the card if several have it, or if its ports have no IP addresses
+    /// (InfiniBand).
     ///
     /// # Errors
     /// When no such port exists, or this build or this system has no RDMA.
@@ -62,8 +64,8 @@ impl Rdma {
         Ok(Rdma { port: Port::open(ip, device)?, trusted: false })
     }
 
-    /// Lets lanes carry what TLS encrypts otherwise. RDMA itself encrypts nothing, so everybody with access to the network between
-    /// the cards could read and change it. Default: replicas with TLS use no lanes.
+    /// Lets lanes carry what TLS encrypts otherwise. RDMA itself encrypts nothing, so everybody with access
+    /// to the network between the cards could read and change it. Default: replicas with TLS use no lanes.
     #[must_use]
     pub fn trust_network(mut self, yes: bool) -> Rdma {
         self.trusted = yes;

@@ -29,8 +29,8 @@ use crate::removal::OnDevice;
 pub(crate) const DEPTH: u32 = 32;
 /// The bit of a work request's number that tells sending from receiving.
 const SENDING: u64 = 1 << 32;
-/// The card repeats a packet after 4 us << 14 = 67 ms without an acknowledgement, and gives up after 6 attempts. Some drivers
-/// take 7 for no limit.
+/// The card repeats a packet after 4 us << 14 = 67 ms without an acknowledgement, and gives up after 6
+/// attempts. Some drivers take 7 for no limit.
 const ACKNOWLEDGED: u8 = 14;
 const ATTEMPTS: u8 = 6;
 /// Some cards wait longer than they are told. A primary without a majority steps down after some seconds.
@@ -58,8 +58,8 @@ pub(crate) struct Arrived {
     pub(crate) number: u32,
 }
 
-/// A reliable connection. The card has the receive buffers that are in neither `arrived` nor the hands of the caller, and the send
-/// buffers that are not in `free`.
+/// A reliable connection. The card has the receive buffers that are in neither `arrived` nor the hands of the
+/// caller, and the send buffers that are not in `free`.
 #[derive(Debug)]
 pub(crate) struct QueuePair {
     // It ends before the memory that it uses.
@@ -190,7 +190,8 @@ impl QueuePair {
         let request = post
             .construct_wr(SENDING | buffer as u64, WorkRequestFlags::Signaled)
             .setup_send_imm(number.to_be());
-        // SAFETY: the buffer is registered, `length` bytes are within it, and nobody uses it until it is free again.
+        // SAFETY: the buffer is registered, `length` bytes are within it, and nobody uses it until it is free
+        // again.
         unsafe { request.setup_sge(key, address, u32::try_from(length).map_err(io::Error::other)?) };
         post.post().map_err(io::Error::other)?;
         self.waits_since.get_or_insert_with(Instant::now);
@@ -254,7 +255,8 @@ impl QueuePair {
         Ok(!self.poll()?)
     }
 
-    /// Takes the events that were reported. An event must not be taken before, because the one who waits would miss it.
+    /// Takes the events that were reported. An event must not be taken before, because the one who waits
+    /// would miss it.
     pub(crate) fn take_events(&mut self) {
         let (mut queue, mut context) = (ptr::null_mut(), ptr::null_mut());
         // SAFETY: channel and queue are alive; the channel does not block, and belongs to this queue alone.
@@ -271,7 +273,8 @@ impl QueuePair {
 
 /// Closes the descriptor of a channel whose device is gone.
 fn close_channel(channel: Arc<CompletionChannel>) {
-    // SAFETY: the channel is never destroyed, so nothing else closes the descriptor, and its queue pair does not use it again.
+    // SAFETY: the channel is never destroyed, so nothing else closes the descriptor, and its queue pair does
+    // not use it again.
     drop(unsafe { OwnedFd::from_raw_fd(channel.as_raw_fd()) });
     forget(channel);
 }

@@ -8,8 +8,9 @@ use sideway::ibverbs::device_context::DeviceContext;
 
 use crate::device::Port;
 
-/// An object that `sideway` destroys with an assertion of success. After the removal of its device, the kernel has destroyed the object
-/// and fails every call. What is left of it in this process, less than a page, is then leaked.
+/// An object that `sideway` destroys with an assertion of success. After the removal of its device, the
+/// kernel has destroyed the object and fails every call. What is left of it in this process, less than a
+/// page, is then leaked.
 #[derive(Debug)]
 pub(crate) struct OnDevice<T> {
     /// `None` only while it is dropped.

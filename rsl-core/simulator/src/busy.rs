@@ -7,8 +7,8 @@ use super::trace::Trace;
 use super::world::World;
 use rsl_core_protocol::types::RareBranch;
 
-/// Throughout the run, one member's syncs take up to 1.5 s, and another member executes slowly. Either may be the primary. No primary steps
-/// down, and a run has fewer than two elections on average [HARD-323].
+/// Throughout the run, one member's syncs take up to 1.5 s, and another member executes slowly. Either may be
+/// the primary. No primary steps down, and a run has fewer than two elections on average [HARD-323].
 #[test]
 fn a_busy_primary_stays_in_office() {
     let mut runs = 0;
@@ -22,7 +22,8 @@ fn a_busy_primary_stays_in_office() {
         plan.frail = Vec::new();
         plan.liar = None;
         plan.durations = Durations::default();
-        // The delay must exceed a sync, as in any real set, because only punctual heartbeats keep the others from starting an election.
+        // The delay must exceed a sync, as in any real set, because only punctual heartbeats keep the others
+        // from starting an election.
         plan.settings.election_delay = plan.settings.election_delay.max(Duration::from_secs(4));
         plan.settings.vote_max_outstanding_interval = Duration::from_secs(480);
         let lasts = Duration::from_millis(900);
@@ -40,8 +41,9 @@ fn a_busy_primary_stays_in_office() {
     assert!(runs > 5 && promotions < runs * 2, "{promotions} promotions in {runs} runs");
 }
 
-/// The only fault is a request that takes six election delays to arrive. Its sender sees no progress once the last byte is in the network's
-/// buffers, so only the receiver's receipts keep it from replacing the connection [V7-43].
+/// The only fault is a request that takes six election delays to arrive. Its sender sees no progress once the
+/// last byte is in the network's buffers, so only the receiver's receipts keep it from replacing the
+/// connection [V7-43].
 #[test]
 fn a_slow_link_keeps_its_connection() {
     let mut runs = 0;

@@ -47,7 +47,8 @@ pub struct Counts {
     pub logs: u64,
     /// Stored pages that were damaged.
     pub harmed: u64,
-    /// Starts that were refused because of damaged or lost files, a rejected checkpoint, or a store that did not fit.
+    /// Starts that were refused because of damaged or lost files, a rejected checkpoint, or a store that did
+    /// not fit.
     pub refused: u64,
     /// Replicas that started with a gap in their history, which they had to fetch again.
     pub relearned: u64,

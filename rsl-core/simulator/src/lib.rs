@@ -1,9 +1,11 @@
-//! The simulator: a cluster of production replicas on simulated disks, network and clocks, everything decided by one seed.
+//! The simulator: a cluster of production replicas on simulated disks, network and clocks, everything decided
+//! by one seed.
 //!
-//! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`. Only clock, disk, network,
-//! application and scheduler are simulated. A run has two phases. In the *safety* phase anything may go wrong, and no rule may be broken.
-//! Then the faults end (the *healing*), and the *liveness* phase begins: a sound majority must serve while the other members stay broken,
-//! and after their repair every member must work.
+//! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`.
+//! Only clock, disk, network, application and scheduler are simulated. A run has two phases. In the *safety*
+//! phase anything may go wrong, and no rule may be broken. Then the faults end (the *healing*), and the
+//! *liveness* phase begins: a sound majority must serve while the other members stay broken, and after their
+//! repair every member must work.
 //!
 //! | file | duty |
 //! |---|---|
@@ -136,8 +138,8 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
     }
 }
 
-/// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same rule is
-/// still broken, for at most `attempts` runs.
+/// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same
+/// rule is still broken, for at most `attempts` runs.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
     let mut plan = Plan::new(seed, profile);

@@ -1,4 +1,5 @@
-//! What a seed determines: the cluster, its settings, the network's delays and losses, and the faults with their times.
+//! What a seed determines: the cluster, its settings, the network's delays and losses, and the faults with
+//! their times.
 
 mod decay;
 mod defaults;
@@ -46,24 +47,27 @@ pub enum Profile {
     Ci,
     /// Longer runs.
     Nightly,
-    /// Clusters of three and five, in which some members run the model of the legacy library. Any 240 consecutive seeds cover every split
-    /// in every version. Faults that a legacy replica is known not to survive are left out, see `docs/spec/verification.md`.
+    /// Clusters of three and five, in which some members run the model of the legacy library. Any 240
+    /// consecutive seeds cover every split in every version. Faults that a legacy replica is known not to
+    /// survive are left out, see `docs/spec/verification.md`.
     Mixed,
-    /// Short runs with many votes in flight. Configurations change and logs are deleted often, so that deposed primaries with
-    /// a long tail of votes have to copy checkpoints.
+    /// Short runs with many votes in flight. Configurations change and logs are deleted often, so that
+    /// deposed primaries with a long tail of votes have to copy checkpoints.
     Pipelining,
-    /// Short runs of three members, one of them with a disk that often damages what it has stored. Even seeds are otherwise like
-    /// [`Pipelining`](Self::Pipelining).
-    Damage,
-    /// Short runs in which a minority stays broken when the other faults end, so that a bare majority has to make progress. Even seeds
+    /// Short runs of three members, one of them with a disk that often damages what it has stored. Even seeds
     /// are otherwise like [`Pipelining`](Self::Pipelining).
+    Damage,
+    /// Short runs in which a minority stays broken when the other faults end, so that a bare majority has to
+    /// make progress. Even seeds are otherwise like [`Pipelining`](Self::Pipelining).
     Minority,
-    /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
+    /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault
+    /// model.
     Swarm,
-    /// Small sets with the shipped defaults, and an operator's mistakes: two processes with one id, differing lists of members, old and
-    /// wiped directories, restored machines, and a second set.
+    /// Small sets with the shipped defaults, and an operator's mistakes: two processes with one id, differing
+    /// lists of members, old and wiped directories, restored machines, and a second set.
     Belonging,
-    /// Like [`Swarm`](Self::Swarm), and an operator rolls right and wrong builds of a `Replicated` out and back.
+    /// Like [`Swarm`](Self::Swarm), and an operator rolls right and wrong builds of a `Replicated` out and
+    /// back.
     Releases,
 }
 
@@ -126,9 +130,11 @@ pub(super) struct Plan {
     pub(super) long_requests: bool,
     pub(super) sync: Duration,
     pub(super) durations: Durations,
-    /// Turns continue while the log is written, as the contract of effects allows. Otherwise the loop waits for the write.
+    /// Turns continue while the log is written, as the contract of effects allows. Otherwise the loop waits
+    /// for the write.
     pub(super) writes_aside: bool,
-    /// How many bytes of a log are preallocated with zeroes at a time. It is 0 in a cluster with legacy replicas [DEC-20].
+    /// How many bytes of a log are preallocated with zeroes at a time. It is 0 in a cluster with legacy
+    /// replicas [DEC-20].
     pub(super) zeroes_ahead: usize,
     /// Logs are made durable by a journal, whose files have this size.
     pub(super) journal: Option<u64>,
@@ -143,11 +149,13 @@ pub(super) struct Plan {
     pub(super) repairs: bool,
     /// How many votes a primary may have in flight (version 7).
     pub(super) window: Option<Window>,
-    /// The node that may report one wrong value. There is one only if the other members are a majority, and none of them is legacy.
+    /// The node that may report one wrong value. There is one only if the other members are a majority, and
+    /// none of them is legacy.
     pub(super) liar: Option<usize>,
     /// A minority stays broken when the other faults end.
     pub(super) loses_minority: bool,
-    /// Any number of members may lose data at once. The set may then stop serving, but the safety rules still hold.
+    /// Any number of members may lose data at once. The set may then stop serving, but the safety rules still
+    /// hold.
     pub(super) exceeds_model: bool,
     /// Per 1000 members of a new configuration, how many are non-voting.
     pub(super) non_voting: u64,
@@ -242,14 +250,15 @@ impl Plan {
         faults.extend(errands(&mut Rng::new(seed, 3), members, safety));
         let models: Vec<bool> =
             (0..members).map(|node| mixture.is_some_and(|mixture| mixture.is_model(node))).collect();
-        // A liar needs a set that can spare a member, which a set before its bootstrap cannot. And no other node may be legacy, not even
-        // one that joins later, because legacy replicas believe the liar.
+        // A liar needs a set that can spare a member, which a set before its bootstrap cannot. And no other
+        // node may be legacy, not even one that joins later, because legacy replicas believe the liar.
         let harmless = |liar: usize| (0..members).all(|node| node == liar || !models[node]);
         let lie = lie(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
             .filter(|(node, ..)| !bootstrap && !loses_minority && harmless(*node));
         let liar = lie.as_ref().map(|(node, ..)| *node);
         faults.extend(lie.map(|(node, at, says)| (at, Fault::Misreport { node, says })));
-        // Legacy members do not notice that a member has lost data, and a liar would mislead that member during its admission.
+        // Legacy members do not notice that a member has lost data, and a liar would mislead that member
+        // during its admission.
         if liar.is_none() && (mixture.is_none() || !reconfigures) {
             faults.extend(losses(&mut Rng::new(seed, 6), members, safety));
         }
@@ -330,7 +339,8 @@ impl Plan {
         self
     }
 
-    /// How long a healed cluster may take to acknowledge requests again. It then gets as long again to converge.
+    /// How long a healed cluster may take to acknowledge requests again. It then gets as long again to
+    /// converge.
     pub(super) fn patience(&self) -> Duration {
         let timeout = LIVENESS_TIMEOUT + self.durations.checkpoint() * 10;
         if self.models.contains(&true) {
@@ -365,7 +375,8 @@ struct Mixture {
 }
 
 impl Mixture {
-    /// Consecutive seeds enumerate all mixtures: the splits of three members in all versions, then the splits of five.
+    /// Consecutive seeds enumerate all mixtures: the splits of three members in all versions, then the splits
+    /// of five.
     fn of(seed: u64) -> Mixture {
         let index = seed % 240;
         let round = seed / 240;
@@ -439,7 +450,8 @@ fn settings(defaults: Option<Defaults>, rng: &mut Rng) -> Settings {
 }
 
 fn drawn_settings(rng: &mut Rng) -> Settings {
-    // The timeouts are multiples of the heartbeat interval, so that punctual heartbeats prevent elections although the clocks differ.
+    // The timeouts are multiples of the heartbeat interval, so that punctual heartbeats prevent elections
+    // although the clocks differ.
     let heartbeat = rng.millis(200, 1_000);
     Settings {
         member: MemberId::EMPTY,

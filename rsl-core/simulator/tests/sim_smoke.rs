@@ -3,10 +3,11 @@
 use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Counts, Profile, simulate};
 
-/// [PROTO-5] [PROTO-6] [PROTO-7] [PROTO-11] [PROTO-12] [PROTO-13] [PROTO-14] [PROTO-15] [PROTO-16] [PROTO-17] [PROTO-18]
-/// [PROTO-19] [PROTO-20] [PROTO-24] [PROTO-25] [PROTO-26] [SCN-41] [SCN-59] [V7-26] [V7-27]: crashes at any moment,
-/// torn tails, losses, partitions, slow, failing and lying disks, refused saves, failed loads, draining; then everything
-/// is healed and has to work.
+/// [PROTO-5] [PROTO-6] [PROTO-7] [PROTO-11] [PROTO-12] [PROTO-13]
+/// [PROTO-14] [PROTO-15] [PROTO-16] [PROTO-17] [PROTO-18] [PROTO-19]
+/// [PROTO-20] [PROTO-24] [PROTO-25] [PROTO-26] [SCN-41] [SCN-59] [V7-26] [V7-27]: crashes at any moment, torn
+/// tails, losses, partitions, slow, failing and lying disks, refused saves, failed loads, draining; then
+/// everything is healed and has to work.
 #[test]
 fn no_rule_is_broken() {
     let mut reached = Counts::default();
@@ -31,8 +32,8 @@ fn no_rule_is_broken() {
     assert!(reached.settled > 30, "{reached:?}");
 }
 
-/// [PROTO-11] [PROTO-12] [PROTO-116] [SCN-28] [SCN-51]: sets of three in every mix of engine and legacy model, with crashes, partitions and
-/// failing disks. Afterwards the members have to converge.
+/// [PROTO-11] [PROTO-12] [PROTO-116] [SCN-28] [SCN-51]: sets of three in every mix of engine and legacy
+/// model, with crashes, partitions and failing disks. Afterwards the members have to converge.
 #[test]
 fn old_and_new_replicas_agree() {
     let mut reached = Counts::default();
@@ -64,8 +65,8 @@ fn a_majority_makes_progress_alone() {
     assert!(absent > 4, "{absent} members stayed down");
 }
 
-/// Any combination of faults, even beyond the fault model, with the mistakes of a service and with new sets that are made from the
-/// surviving directories [HARD-395] [HARD-398] [V7-12] [V7-18] [V7-50].
+/// Any combination of faults, even beyond the fault model, with the mistakes of a service and with new sets
+/// that are made from the surviving directories [HARD-395] [HARD-398] [V7-12] [V7-18] [V7-50].
 #[test]
 fn any_faults_leave_one_history() {
     use RareBranch::{Refuted, SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
@@ -105,7 +106,8 @@ fn a_seed_decides_everything() {
     assert_ne!(run(8).0.trace, first.trace);
 }
 
-/// Twins, wrong lists, old and wiped directories, restored machines and a second set lose no acknowledged request [V7-45] [V7-46] [V7-54].
+/// Twins, wrong lists, old and wiped directories, restored machines and a second set lose no acknowledged
+/// request [V7-45] [V7-46] [V7-54].
 #[test]
 fn slips_of_an_operator_lose_nothing() {
     let mut reached = Counts::default();

@@ -96,7 +96,8 @@ fn labels(reading: &Reading) -> [Label; 2] {
 }
 
 impl Families<'_, '_> {
-    /// Writes a metric that has any number of values per replica. An extra label distinguishes the values of one replica.
+    /// Writes a metric that has any number of values per replica. An extra label distinguishes the values of
+    /// one replica.
     fn metric<V: Into<Value>>(
         &mut self,
         kind: MetricType,
@@ -127,7 +128,8 @@ impl Families<'_, '_> {
         self.metric(MetricType::Counter, name, help, |reading| vec![(None, value(reading))])
     }
 
-    /// Writes a gauge whose value comes from the replica's event loop. A replica that is not running, or has no such value, is left out.
+    /// Writes a gauge whose value comes from the replica's event loop. A replica that is not running, or has
+    /// no such value, is left out.
     fn gauge_of_loop<V: Into<Value>>(
         &mut self,
         name: &str,

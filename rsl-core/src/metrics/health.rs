@@ -9,11 +9,12 @@ use crate::types::Escaped;
 /// The result of a health check of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Why the process needs a restart, one line per replica: the replica has ended or is stuck, or its disk or its application is stuck.
-    /// Empty if the process is healthy.
+    /// Why the process needs a restart, one line per replica: the replica has ended or is stuck, or its disk
+    /// or its application is stuck. Empty if the process is healthy.
     pub faults: Vec<String>,
-    /// The reasons why replicas are not ready, one line per replica. A replica is not ready if it has acknowledged no recent vote, or if
-    /// its execution lags by more than an election delay. The list also includes all `faults`.
+    /// The reasons why replicas are not ready, one line per replica. A replica is not ready if it has
+    /// acknowledged no recent vote, or if its execution lags by more than an election delay. The list also
+    /// includes all `faults`.
     pub not_ready: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
 //! The metrics of all replicas of a runtime, in the formats that Prometheus reads.
 //!
-//! [`text`] returns the metrics, for services that have their own HTTP server. Other services can use the small [`Server`] (feature
-//! `metrics-server`). The functions of this module report on the default runtime; for another runtime, use the methods of [`Runtime`].
-//! `docs/ADMINISTRATION.md` lists the metrics.
+//! [`text`] returns the metrics, for services that have their own HTTP server. Other services can use the
+//! small [`Server`] (feature `metrics-server`). The functions of this module report on the default runtime;
+//! for another runtime, use the methods of [`Runtime`]. `docs/ADMINISTRATION.md` lists the metrics.
 
 mod encode;
 mod health;

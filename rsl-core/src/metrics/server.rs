@@ -23,8 +23,8 @@ use super::Health;
 use crate::descriptors::{self, NotInherited};
 use crate::runtime::Runtime;
 
-/// The maximum number of open connections. At this limit, a new connection replaces the oldest one, so that a health probe never has to
-/// wait.
+/// The maximum number of open connections. At this limit, a new connection replaces the oldest one, so that a
+/// health probe never has to wait.
 const MOST_CONNECTIONS: usize = 64;
 /// A connection on which no request arrives for this time is closed.
 const IDLE: Duration = Duration::from_secs(10);
@@ -35,8 +35,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
 ///
-/// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also answers 503 while a replica is not ready (see
-/// [`Health`]). The response body gives the reason. There is no authentication: use a loopback address or a protected network.
+/// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also answers 503 while a
+/// replica is not ready (see [`Health`]). The response body gives the reason. There is no authentication: use
+/// a loopback address or a protected network.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -92,8 +93,8 @@ impl Server {
         Server::serve(Site::Replicas(replicas.clone()), address)
     }
 
-    /// Starts a server that calls `pages` with the path of each request. It has the same limits as the metrics server. The `rsl` tool uses
-    /// this function.
+    /// Starts a server that calls `pages` with the path of each request. It has the same limits as the
+    /// metrics server. The `rsl` tool uses this function.
     ///
     /// # Errors
     /// Like [`start`](Self::start).
@@ -120,8 +121,8 @@ impl Server {
         let (stop, stopped) = oneshot::channel();
         let serve = move || {
             runtime.spawn(accept(listener, site));
-            // An error means that the sending end of `stopped` was dropped, which also stops the server. Dropping the runtime then cancels
-            // the tasks.
+            // An error means that the sending end of `stopped` was dropped, which also stops the server.
+            // Dropping the runtime then cancels the tasks.
             let _ = runtime.block_on(stopped);
             drop(not_inherited);
         };

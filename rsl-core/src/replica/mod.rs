@@ -1,7 +1,8 @@
-//! A running replica: one thread drives the engine and the network in a loop, and other threads call the application. One iteration of the
-//! loop is called a turn.
+//! A running replica: one thread drives the engine and the network in a loop, and other threads call the
+//! application. One iteration of the loop is called a turn.
 //!
-//! This module moves bytes, time and callbacks. All decisions belong to the [node](crate::node), which the simulator runs too.
+//! This module moves bytes, time and callbacks. All decisions belong to the [node](crate::node), which the
+//! simulator runs too.
 //!
 //! # Threads
 //!
@@ -22,7 +23,8 @@
 //!
 //! # Folders
 //!
-//! Each folder uses only the folders above it; `cargo xtask tidy` checks that. The first line of a file names its job.
+//! Each folder uses only the folders above it; `cargo xtask tidy` checks that. The first line of a file names
+//! its job.
 //!
 //! | folder | job |
 //! |---|---|
@@ -41,17 +43,19 @@
 //!
 //! 1. [`Replica::replicate`] adds the request to the request queue and wakes the loop.
 //! 2. `ReplicaNode::turn` passes the waiting requests to the engine, which assigns decree and ballot.
-//! 3. `Driver::perform` sends the vote to the peers. Then `Log::submit` has it made durable, and the next turn tells the engine.
-//! 4. The peers' answers arrive as messages of a later turn. When a majority has accepted the vote, it is chosen, and the engine passes it
-//!    to the execution thread.
+//! 3. `Driver::perform` sends the vote to the peers. Then `Log::submit` has it made durable, and the next
+//!    turn tells the engine.
+//! 4. The peers' answers arrive as messages of a later turn. When a majority has accepted the vote, it is
+//!    chosen, and the engine passes it to the execution thread.
 //! 5. The execution thread calls [`StateMachine::execute`] with the cookie of the request.
 //!
 //! # One incoming message
 //!
-//! 1. `PacketService` reads, checks and decodes the message. `ReplicaNode::turn` passes it to the engine with the other inputs of the turn.
+//! 1. `PacketService` reads, checks and decodes the message. `ReplicaNode::turn` passes it to the engine with
+//!    the other inputs of the turn.
 //! 2. The node returns [actions](crate::node::Action), and `Driver::perform` performs them in order.
-//! 3. An answer that depends on a new log record waits in the `Outbox` until the record is synced. Then it leaves on the connection of the
-//!    message.
+//! 3. An answer that depends on a new log record waits in the `Outbox` until the record is synced. Then it
+//!    leaves on the connection of the message.
 
 mod admin;
 mod api;

@@ -37,8 +37,8 @@ pub(super) enum Event {
 
 type Hook = Box<dyn Fn(&Event, &Replica) + Send + Sync>;
 
-/// A state machine for tests, which records the callbacks that it receives. The request `b"save"` asks for a checkpoint, `b"block"` waits
-/// for [`Recorder::unblock`], and `b"panic"` panics.
+/// A state machine for tests, which records the callbacks that it receives. The request `b"save"` asks for a
+/// checkpoint, `b"block"` waits for [`Recorder::unblock`], and `b"panic"` panics.
 #[derive(Default)]
 pub(super) struct Recorder {
     /// A function that each callback calls after its event is recorded.
@@ -79,8 +79,8 @@ impl Recorder {
         self.fails.store(true, Ordering::Relaxed);
     }
 
-    /// Records the event, and then fails the replica if `fails` was set. The flag is read first, so that setting it in reaction to this
-    /// event affects only a later callback.
+    /// Records the event, and then fails the replica if `fails` was set. The flag is read first, so that
+    /// setting it in reaction to this event affects only a later callback.
     fn note_and_fail_if_asked(&self, event: Event) {
         let fails = self.fails.load(Ordering::Relaxed);
         self.note(event);
@@ -220,11 +220,11 @@ impl TestDirectory {
         TestDirectory { path, number }
     }
 
-    /// Returns the loopback address of replica number `index`. The two middle bytes distinguish test processes, and the last byte
-    /// distinguishes tests and replicas.
+    /// Returns the loopback address of replica number `index`. The two middle bytes distinguish test
+    /// processes, and the last byte distinguishes tests and replicas.
     pub(super) fn ip(&self, index: u32) -> Ipv4Addr {
-        // The last byte of the address distinguishes only 63 tests. For further tests, an offset is added to the process id in the middle
-        // bytes.
+        // The last byte of the address distinguishes only 63 tests. For further tests, an offset is added to
+        // the process id in the middle bytes.
         let [_, _, high, low] = (std::process::id() + self.number / 63 * 4099).to_be_bytes();
         let last = self.number % 63 * 4 + index + 1;
         Ipv4Addr::new(127, high, low, u8::try_from(last).unwrap())

@@ -1,4 +1,5 @@
-//! The timer thread that polls the application's `Alarm`, and submits a request to the replica when the alarm is due.
+//! The timer thread that polls the application's `Alarm`, and submits a request to the replica when the alarm
+//! is due.
 
 use std::io;
 use std::sync::Arc;

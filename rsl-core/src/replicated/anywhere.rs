@@ -9,21 +9,23 @@ use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::{Refused, timer};
 
-/// The extra time that a write waits after its timeout. In this time, the replica can still report that no leader has accepted the write.
+/// The extra time that a write waits after its timeout. In this time, the replica can still report that no
+/// leader has accepted the write.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause between two polls of a replica that restores its state.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write`](Self::write), but can be called on any member. The command is forwarded to the leader over the connections between
-    /// the members. During an election, the call waits for a new leader. The command is applied at most once. The answer is returned after
-    /// this member has applied the command, so even [`read_local`](Self::read_local) then sees its effect. All members must run this
-    /// release or a later one. The call always returns within `timeout` plus a quarter of a second.
+    /// Like [`write`](Self::write), but can be called on any member. The command is forwarded to the leader
+    /// over the connections between the members. During an election, the call waits for a new leader. The
+    /// command is applied at most once. The answer is returned after this member has applied the command, so
+    /// even [`read_local`](Self::read_local) then sees its effect. All members must run this release or a
+    /// later one. The call always returns within `timeout` plus a quarter of a second.
     ///
     /// # Errors
-    /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied. [`WriteError::Unknown`] means that the timeout
-    /// expired while a leader had the command, or before this member had applied it. That error is also returned if the leader failed after
-    /// proposing the command.
+    /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied.
+    /// [`WriteError::Unknown`] means that the timeout expired while a leader had the command, or before this
+    /// member had applied it. That error is also returned if the leader failed after proposing the command.
     pub async fn write_anywhere(
         &self,
         command: &A::Command,
@@ -32,8 +34,8 @@ impl<A: Replicable> Replicated<A> {
         self.forward(Kind::Command, command, timeout).await
     }
 
-    /// Like [`write_once`](Self::write_once), but can be called on any member. The request is retried automatically while its outcome is
-    /// unknown, so a leader failure only delays the call.
+    /// Like [`write_once`](Self::write_once), but can be called on any member. The request is retried
+    /// automatically while its outcome is unknown, so a leader failure only delays the call.
     ///
     /// # Errors
     /// The errors of `write_once` and of `write_anywhere`.
@@ -60,8 +62,8 @@ impl<A: Replicable> Replicated<A> {
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {
             let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-            // Submit only to a running replica. One that is restoring its state would hold the request until the restore ends, so the call
-            // could not report `NotTaken` at its timeout.
+            // Submit only to a running replica. One that is restoring its state would hold the request until
+            // the restore ends, so the call could not report `NotTaken` at its timeout.
             let submitted = match self.0.replica.shared() {
                 run if run.is_running() && !machine.is_closing() => {
                     run.forward_until(request.clone(), cookie_of(call.number()), until)
@@ -83,7 +85,8 @@ impl<A: Replicable> Replicated<A> {
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
                     let poll_at = until.min(Instant::now() + RESTORE_POLL_INTERVAL);
-                    // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes processor cache.
+                    // This rare wait is boxed. Otherwise it would enlarge the future of every call, which
+                    // wastes processor cache.
                     Box::pin(before(poll_at, std::future::pending::<()>())).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }

@@ -27,19 +27,22 @@ use crate::types::{Decree, MemberId};
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<A: Replicable> Replicated<A> {
-    /// Takes a checkpoint of the present state and returns its file. The other members save the checkpoint and the leader copies it from
-    /// them, so that the leader can execute requests meanwhile. Only the leader can make this call. While the disks fail, the replicas try
-    /// again, and the call waits. If the application keeps its state on disk, the checkpoint file only refers to that state and does not
+    /// Takes a checkpoint of the present state and returns its file. The other members save the checkpoint
+    /// and the leader copies it from them, so that the leader can execute requests meanwhile. Only the leader
+    /// can make this call. While the disks fail, the replicas try again, and the call waits. If the
+    /// application keeps its state on disk, the checkpoint file only refers to that state and does not
     /// contain it.
     ///
     /// # Errors
-    /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state or to load it again.
+    /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state
+    /// or to load it again.
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
         let Reply::Checkpoint(decree, term) = self.submit(Kind::Checkpoint.bare(None), cookie_of)?.await?
         else {
             unreachable!("only commands have an answer")
         };
-        // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs `watch_checkpoint`.
+        // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs
+        // `watch_checkpoint`.
         let (_caller, waits) = mpsc::channel();
         let replica = self.0.replica.clone();
         let (fails, mut failure) = oneshot::channel();
@@ -65,9 +68,10 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is replaced
-    /// only when the new one is complete, verified and durable, so its directory needs room for both. If the application keeps its state on
-    /// disk, the backup is written from a snapshot, and any member can make this call. Only the owner of the new backup file can read it.
+    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier
+    /// backup at `path` is replaced only when the new one is complete, verified and durable, so its directory
+    /// needs room for both. If the application keeps its state on disk, the backup is written from a
+    /// snapshot, and any member can make this call. Only the owner of the new backup file can read it.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
@@ -95,8 +99,9 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Requests a checkpoint of `decree` repeatedly, until this leader has one or the caller stops waiting. Retries are needed because the
-/// engine forgets the request after a failed copy. Returns an error message if no checkpoint can be saved.
+/// Requests a checkpoint of `decree` repeatedly, until this leader has one or the caller stops waiting.
+/// Retries are needed because the engine forgets the request after a failed copy. Returns an error message if
+/// no checkpoint can be saved.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
@@ -118,9 +123,9 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()
     None
 }
 
-/// Creates the directory of one member of a new set from a backup. All members must be restored from the same backup and member list, and
-/// then started with the same [`Settings`](super::Settings). The new set gets a new identity, so that it cannot be confused with the old
-/// set.
+/// Creates the directory of one member of a new set from a backup. All members must be restored from the same
+/// backup and member list, and then started with the same [`Settings`](super::Settings). The new set gets a
+/// new identity, so that it cannot be confused with the old set.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -133,8 +138,8 @@ pub fn restore_backup(
     restore_backup_with_token(backup, directory, id, members, "")
 }
 
-/// Like [`restore_backup`]. `token` can be any text, but must be the same for all members. It distinguishes the new set from an earlier set
-/// that was restored from the same backup.
+/// Like [`restore_backup`]. `token` can be any text, but must be the same for all members. It distinguishes
+/// the new set from an earlier set that was restored from the same backup.
 ///
 /// # Errors
 /// Like [`restore_backup`].
@@ -148,16 +153,17 @@ pub fn restore_backup_with_token(
     restore_with_token(backup, &member_directory(directory, id)?, member_set(members), token).map(drop)
 }
 
-/// Like [`restore_backup_with_token`], but also restores the commands that were logged after the backup, up to the point given by `until`.
-/// Use this to undo a wrong command and everything after it. `logs` is the member directory of an old member, or a copy of that directory,
-/// and is not modified.
+/// Like [`restore_backup_with_token`], but also restores the commands that were logged after the backup, up
+/// to the point given by `until`. Use this to undo a wrong command and everything after it. `logs` is the
+/// member directory of an old member, or a copy of that directory, and is not modified.
 ///
-/// Returns the position of the first command that is not restored. The restored members form one set if they all get the same position,
-/// even if their logs come from different old members. With [`Until::End`] the position may differ, so restore the other members up to the
-/// position that the first restore returned.
+/// Returns the position of the first command that is not restored. The restored members form one set if they
+/// all get the same position, even if their logs come from different old members. With [`Until::End`] the
+/// position may differ, so restore the other members up to the position that the first restore returned.
 ///
 /// # Errors
-/// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not cover the range from the backup to `until`.
+/// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not cover the range from the backup to
+/// `until`.
 pub fn restore_backup_until(
     backup: &Path,
     logs: &Path,

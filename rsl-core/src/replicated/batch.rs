@@ -10,8 +10,8 @@ use super::state::Typed;
 use super::{Codec, Notes, Position};
 use crate::node::replicated as untyped;
 
-/// A group of commands that are applied together. Every member sees the same batches with the same timestamps. A batch that only advances
-/// the time has no commands.
+/// A group of commands that are applied together. Every member sees the same batches with the same
+/// timestamps. A batch that only advances the time has no commands.
 pub struct Batch<'a, Command, Answer> {
     pub(super) untyped: untyped::Batch<'a, Typed<Answer>>,
     pub(super) command: PhantomData<Command>,
@@ -30,15 +30,16 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
         self.untyped.version()
     }
 
-    /// Returns the batch's timestamp, which is the same at all members. It is the latest submission time of any request so far, according
-    /// to the clocks of a majority. It never decreases, unless an operator resets it.
+    /// Returns the batch's timestamp, which is the same at all members. It is the latest submission time of
+    /// any request so far, according to the clocks of a majority. It never decreases, unless an operator
+    /// resets it.
     #[must_use]
     pub fn time(&self) -> SystemTime {
         self.untyped.time().system()
     }
 
-    /// Calls `apply` for each command. Returns the [`Notes`] that the application must store in the same transaction as the effects of the
-    /// commands.
+    /// Calls `apply` for each command. Returns the [`Notes`] that the application must store in the same
+    /// transaction as the effects of the commands.
     ///
     /// # Errors
     /// The first error that `apply` returns.
@@ -69,7 +70,8 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
 pub struct Applying {
     /// The position of the command in the log.
     pub position: Position,
-    /// The time of the command's batch. It advances with each command only if the application is [`Timed`](super::Timed) or on disk.
+    /// The time of the command's batch. It advances with each command only if the application is
+    /// [`Timed`](super::Timed) or on disk.
     pub time: SystemTime,
     /// The [version](super::Application::service_version) of the set.
     pub version: u32,
@@ -80,7 +82,8 @@ thread_local! {
 }
 
 impl Applying {
-    /// Describes the command that this thread is applying. `None` outside of [`apply`](super::Application::apply).
+    /// Describes the command that this thread is applying. `None` outside of
+    /// [`apply`](super::Application::apply).
     #[must_use]
     pub fn current() -> Option<Applying> {
         APPLYING.get()

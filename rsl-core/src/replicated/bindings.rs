@@ -1,5 +1,5 @@
-//! Functions that the C ABI needs in addition to the public API. An application that uses the C ABI is chosen at run time, and its commands
-//! are plain bytes.
+//! Functions that the C ABI needs in addition to the public API. An application that uses the C ABI is chosen
+//! at run time, and its commands are plain bytes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service
 /// A function that creates an empty in-memory state.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// Starts a member whose state is in memory or on disk. If the state is in memory, the caller must pass `create`, which creates an empty
-/// state.
+/// Starts a member whose state is in memory or on disk. If the state is in memory, the caller must pass
+/// `create`, which creates an empty state.
 ///
 /// # Errors
 /// Like [`Replicated::start`].
@@ -40,14 +40,15 @@ pub async fn start<A: Replicable>(
     Replicated::launch(settings, move |memory| Machine::new(first, create, memory)).await
 }
 
-/// Tags the replica's diagnostic log messages with the given number. It appears in the field `log` of their tracing span.
+/// Tags the replica's diagnostic log messages with the given number. It appears in the field `log` of their
+/// tracing span.
 #[must_use]
 pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
 }
 
-/// Adds a `stopwatch` that times the thread that completes the replica's calls. The health check uses it to detect that this thread is
-/// stuck.
+/// Adds a `stopwatch` that times the thread that completes the replica's calls. The health check uses it to
+/// detect that this thread is stuck.
 #[must_use]
 pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
@@ -76,7 +77,8 @@ pub fn run<Command, Answer: Codec, E>(
     batch.run_bytes(apply)
 }
 
-/// The first half of [`Replicated::write_with_key`], which checks and hashes the key. The key's bytes are not needed afterwards.
+/// The first half of [`Replicated::write_with_key`], which checks and hashes the key. The key's bytes are not
+/// needed afterwards.
 ///
 /// # Errors
 /// When the key or its retention is invalid.
@@ -117,14 +119,15 @@ pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
     stream.named_position()
 }
 
-/// Whether the member is cut off from its set. If so, a stream that has run out of commands fails with [`StreamError::TimedOut`].
+/// Whether the member is cut off from its set. If so, a stream that has run out of commands fails with
+/// [`StreamError::TimedOut`].
 #[must_use]
 pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
     member.0.machine.freshness.is_cut_off()
 }
 
-/// Returns whether the set has applied all decrees before `position`. If so, a [subscription](Replicated::subscribe) can resume there,
-/// unless the position is too old.
+/// Returns whether the set has applied all decrees before `position`. If so, a
+/// [subscription](Replicated::subscribe) can resume there, unless the position is too old.
 ///
 /// # Errors
 /// Like [`Replicated::read`].
@@ -135,14 +138,15 @@ pub async fn has_reached<A: Replicable>(
     member.has_reached(position).await
 }
 
-/// Like [`Replicated::watch`], but the member is blocked while the caller holds the guard from the receiver's `borrow()`. The caller must
-/// drop that guard promptly.
+/// Like [`Replicated::watch`], but the member is blocked while the caller holds the guard from the receiver's
+/// `borrow()`. The caller must drop that guard promptly.
 #[must_use]
 pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progress> {
     member.progress()
 }
 
-/// Like [`Replicated::read`], but also returns a position. A stream that starts there yields the commands that were applied after the read.
+/// Like [`Replicated::read`], but also returns a position. A stream that starts there yields the commands
+/// that were applied after the read.
 ///
 /// # Errors
 /// Like [`Replicated::read`].

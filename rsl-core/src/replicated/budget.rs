@@ -1,8 +1,8 @@
 //! Keeps the total size of a member's pending writes within its `queue_limit`.
 //!
-//! The replica counts a request only while it is queued. A write holds memory for longer, because it may wait for the set's version, the
-//! set's time or a restart, and then for its caller to take the answer. So each write reserves its bytes before it copies anything, and
-//! releases them when it returns.
+//! The replica counts a request only while it is queued. A write holds memory for longer, because it may wait
+//! for the set's version, the set's time or a restart, and then for its caller to take the answer. So each
+//! write reserves its bytes before it copies anything, and releases them when it returns.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +31,8 @@ impl Drop for Share<'_> {
     }
 }
 
-/// A writer that counts the bytes of a command and discards them. Its fields are the count so far and the maximum length.
+/// A writer that counts the bytes of a command and discards them. Its fields are the count so far and the
+/// maximum length.
 struct Length(u64, u64);
 
 impl Write for Length {
@@ -55,8 +56,8 @@ impl Budget {
         Budget { taken: AtomicU64::new(0), limit, longest_command }
     }
 
-    /// Returns the maximum number of bytes that one call may reserve. This can exceed `limit`, because the longest allowed command must fit
-    /// when no other call is pending.
+    /// Returns the maximum number of bytes that one call may reserve. This can exceed `limit`, because the
+    /// longest allowed command must fit when no other call is pending.
     #[must_use]
     pub fn largest_call(&self) -> u64 {
         self.limit.max(RequestQueue::size_of(self.longest_command))

@@ -30,8 +30,8 @@ enum Call<T> {
     Abandoned,
 }
 
-/// The pending calls of a replica, by call number. A number is reused only after its request has ended, so an answer never reaches the
-/// wrong call.
+/// The pending calls of a replica, by call number. A number is reused only after its request has ended, so an
+/// answer never reaches the wrong call.
 #[derive(Debug)]
 pub(super) struct Calls<T>(Mutex<Table<T>>);
 
@@ -169,7 +169,8 @@ impl<T> AnswerFuture<'_, T> {
         self.number
     }
 
-    /// Returns true if calls are arriving one at a time: neither this call nor the previous call found another call pending.
+    /// Returns true if calls are arriving one at a time: neither this call nor the previous call found
+    /// another call pending.
     pub(super) const fn is_alone(&self) -> bool {
         self.is_alone
     }
@@ -252,7 +253,8 @@ mod tests {
         assert_eq!(calls.len(), 0);
     }
 
-    /// A call times out on time even if an older call has a later deadline. A late answer leaves no entry in the table.
+    /// A call times out on time even if an older call has a later deadline. A late answer leaves no entry in
+    /// the table.
     #[tokio::test]
     async fn each_call_has_its_own_time() {
         let (calls, after) =
@@ -266,7 +268,8 @@ mod tests {
         assert_eq!((patient.in_time().await, calls.len()), (Some(7), 0));
     }
 
-    /// Nothing is left of a caller that gives up, and its number is not used again before its request has ended.
+    /// Nothing is left of a caller that gives up, and its number is not used again before its request has
+    /// ended.
     #[tokio::test]
     async fn abandoned_calls_leave_nothing() {
         let calls = Calls::default();

@@ -1,4 +1,5 @@
-//! Changes of the members. Each call only hands the requested change (a `Wish`) to the node, and watches its progress.
+//! Changes of the members. Each call only hands the requested change (a `Wish`) to the node, and watches its
+//! progress.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,35 +21,38 @@ use crate::wire::admin::Edit;
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a new member to answer, or for an election to end.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a membership change waits for an unresponsive member that is catching up. The timeout is long, because a member does not reply
-/// while it loads its state.
+/// How long a membership change waits for an unresponsive member that is catching up. The timeout is long,
+/// because a member does not reply while it loads its state.
 const LOADING: Duration = Duration::from_secs(600);
 /// The pause between two steps of a transfer of the leadership.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<A: Replicable> Replicated<A> {
-    /// Changes the members of the set to `members`, and waits until the change is complete. Call it at any member. New replicas must have
-    /// been started with [`Settings::joining`](super::Settings::joining). They are non-voting until they are up to date. Then one change
-    /// makes them voting members, and removes the members that are not listed. A step is postponed while it would leave the set without a
-    /// working majority.
+    /// Changes the members of the set to `members`, and waits until the change is complete. Call it at any
+    /// member. New replicas must have been started with [`Settings::joining`](super::Settings::joining). They
+    /// are non-voting until they are up to date. Then one change makes them voting members, and removes the
+    /// members that are not listed. A step is postponed while it would leave the set without a working
+    /// majority.
     ///
-    /// The set continues the change after a fail-over, and also if you drop the future. A later call replaces the list, and
-    /// [`cancel_member_change`](Self::cancel_member_change) cancels the change. A call that lists exactly the voters from before the change
-    /// cancels it too.
+    /// The set continues the change after a fail-over, and also if you drop the future. A later call replaces
+    /// the list, and [`cancel_member_change`](Self::cancel_member_change) cancels the change. A call that
+    /// lists exactly the voters from before the change cancels it too.
     ///
-    /// The list may have 64 members. To move an existing member, list its id with a new address. That member must already be running at the
-    /// new address, with its own member directory.
+    /// The list may have 64 members. To move an existing member, list its id with a new address. That member
+    /// must already be running at the new address, with its own member directory.
     ///
     /// # Errors
-    /// When a new member does not answer at first, or later for ten minutes, when another change has replaced this one, or when the set has
-    /// no leader. If the outcome is [unknown](WriteError::Unknown), repeat the call.
+    /// When a new member does not answer at first, or later for ten minutes, when another change has replaced
+    /// this one, or when the set has no leader. If the outcome is [unknown](WriteError::Unknown), repeat the
+    /// call.
     pub async fn set_members(&self, members: Vec<Member>) -> Result<(), ChangeError> {
         self.wish(Edit::Set(member_set(&members).nodes), members).await
     }
 
-    /// Adds a member as [`set_members`](Self::set_members) does, and waits until the new member is up to date. Until then the member does
-    /// not vote, so that it cannot stall the set. A [`non_voting`](Member::non_voting) member does not vote afterwards either. A repeated
-    /// call resumes an interrupted change.
+    /// Adds a member as [`set_members`](Self::set_members) does, and waits until the new member is up to
+    /// date. Until then the member does not vote, so that it cannot stall the set. A
+    /// [`non_voting`](Member::non_voting) member does not vote afterwards either. A repeated call resumes an
+    /// interrupted change.
     ///
     /// # Errors
     /// Like `set_members`, and when there is such a member already.
@@ -64,18 +68,18 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Promote(id), Vec::new()).await
     }
 
-    /// Removes a member from the set. The removed replica keeps running in the inactive role until it is stopped. If the member is the
-    /// leader, it hands over its leadership first.
+    /// Removes a member from the set. The removed replica keeps running in the inactive role until it is
+    /// stopped. If the member is the leader, it hands over its leadership first.
     ///
     /// # Errors
-    /// Like [`set_members`](Self::set_members). Also fails if there is no such member, or if the remaining members would have no working
-    /// majority.
+    /// Like [`set_members`](Self::set_members). Also fails if there is no such member, or if the remaining
+    /// members would have no working majority.
     pub async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
         self.wish(Edit::Remove(id), Vec::new()).await
     }
 
-    /// Cancels an unfinished change of the members, and waits until the set has its previous members again. Members that the change has
-    /// moved keep their new addresses.
+    /// Cancels an unfinished change of the members, and waits until the set has its previous members again.
+    /// Members that the change has moved keep their new addresses.
     ///
     /// # Errors
     /// When no change is in progress (it may have just finished), or when the set has no leader.
@@ -83,8 +87,8 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Cancel, Vec::new()).await
     }
 
-    /// Transfers the leadership to the voting member `id`. Call this on the current leader or on member `id`. Returns whether member `id`
-    /// becomes the leader within ten seconds.
+    /// Transfers the leadership to the voting member `id`. Call this on the current leader or on member `id`.
+    /// Returns whether member `id` becomes the leader within ten seconds.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
         let member = self.clone();
         let transfer = move || {
@@ -106,13 +110,14 @@ impl<A: Replicable> Replicated<A> {
         blocking(transfer).await.unwrap_or(false)
     }
 
-    /// Requests a change of the members, and waits for it. `given` supplies the client addresses to store in the list of members.
+    /// Requests a change of the members, and waits for it. `given` supplies the client addresses to store in
+    /// the list of members.
     async fn wish(&self, edit: Edit, given: Vec<Member>) -> Result<(), ChangeError> {
         self.wish_with(edit, given, LOADING).await
     }
 
-    /// Requests a membership change, and waits until it is complete. Returns an error if a member that is catching up does not respond for
-    /// the duration `silence`. That error does not cancel the change.
+    /// Requests a membership change, and waits until it is complete. Returns an error if a member that is
+    /// catching up does not respond for the duration `silence`. That error does not cancel the change.
     pub(super) async fn wish_with(
         &self,
         edit: Edit,
@@ -189,8 +194,9 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the change ends, when the set has
-/// had no primary for too long, and once per `period` while members are catching up.
+/// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the
+/// change ends, when the set has had no primary for too long, and once per `period` while members are
+/// catching up.
 fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
     let mut last = None::<(WishState, Instant)>;
     move |state| {

@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
-/// Converts commands and answers to and from bytes. Every version of the service must be able to decode the commands of earlier versions,
-/// because those commands remain in the log. A command that an earlier version cannot decode must declare a [required
-/// version](super::Application::required_version).
+/// Converts commands and answers to and from bytes. Every version of the service must be able to decode the
+/// commands of earlier versions, because those commands remain in the log. A command that an earlier version
+/// cannot decode must declare a [required version](super::Application::required_version).
 ///
 /// For `serde` types, [`json_codec!`](crate::json_codec) implements this trait in one line.
 pub trait Codec: Sized + Send + 'static {
@@ -17,13 +17,14 @@ pub trait Codec: Sized + Send + 'static {
     /// Reads the value from exactly these bytes.
     ///
     /// # Errors
-    /// When the bytes are not a valid value. Such a command is not replicated. If a replica with another version of the service cannot read
-    /// a committed command, it stops, because the other members have applied that command. Fail rather than ignore a part of a command.
-    /// Otherwise this member would continue with a different state.
+    /// When the bytes are not a valid value. Such a command is not replicated. If a replica with another
+    /// version of the service cannot read a committed command, it stops, because the other members have
+    /// applied that command. Fail rather than ignore a part of a command. Otherwise this member would
+    /// continue with a different state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
-    /// Checks that `bytes`, the encoding of this command, can be decoded back. Returns the suffix (the seal) to append to `bytes` in the
-    /// log.
+    /// Checks that `bytes`, the encoding of this command, can be decoded back. Returns the suffix (the seal)
+    /// to append to `bytes` in the log.
     #[doc(hidden)]
     fn seal(&self, bytes: &[u8], _wants_seal: bool) -> io::Result<&'static [u8]> {
         Self::decode(bytes).map(|_| &[][..])
@@ -114,12 +115,12 @@ impl<T: Codec> Codec for Option<T> {
     }
 }
 
-/// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and `Deserialize`. The calling
-/// crate needs `serde_json`.
+/// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and
+/// `Deserialize`. The calling crate needs `serde_json`.
 ///
-/// A write is refused if its command would decode to a different value, as an infinite number does. If the service declares no
-/// [versions](crate::replicated::Application::service_version), a member stops rather than ignore an unknown field of a new command, unless
-/// that field is `null`.
+/// A write is refused if its command would decode to a different value, as an infinite number does. If the
+/// service declares no [versions](crate::replicated::Application::service_version), a member stops rather
+/// than ignore an unknown field of a new command, unless that field is `null`.
 #[macro_export]
 macro_rules! json_codec {
     ($($type:ty),+ $(,)?) => {$(

@@ -1,4 +1,5 @@
-//! Hashes a command through its `Serialize` implementation. The hash ignores the order of the items in collections [V7-60].
+//! Hashes a command through its `Serialize` implementation. The hash ignores the order of the items in
+//! collections [V7-60].
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -10,27 +11,28 @@ use serde::ser::{self, Serialize};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CommandHash {
     pub(super) hash: u64,
-    /// Whether the value looks like a default. That is true for zero, an empty value, `None`, a variant without data, and any value that
-    /// consists only of these.
+    /// Whether the value looks like a default. That is true for zero, an empty value, `None`, a variant
+    /// without data, and any value that consists only of these.
     is_blank: bool,
     /// JSON writes the value as `null`.
     is_null: bool,
-    /// Whether JSON would lose a part of the value, by writing it as a `null` that decodes to a different value.
+    /// Whether JSON would lose a part of the value, by writing it as a `null` that decodes to a different
+    /// value.
     pub(super) is_lost: bool,
 }
 
 /// The serializer that hashes a value. Each variant hashes for a different purpose.
 #[derive(Clone, Copy)]
 pub(super) enum CommandHasher<'a> {
-    /// Hashes the whole value, to compare a command with its decoded copy. The order of the elements in collections such as `HashSet` is
-    /// ignored.
+    /// Hashes the whole value, to compare a command with its decoded copy. The order of the elements in
+    /// collections such as `HashSet` is ignored.
     Whole,
     /// Like `Whole`, and also collects the hashed names of the fields that appear to have default values.
     NotingBlanks(&'a RefCell<HashSet<u64>>),
     /// Like `Whole`, but ignores the value of each field whose hashed name is in this set.
     Without(&'a HashSet<u64>),
-    /// For each scalar other than `null`, collects the hash of its key and the hash of its value. The variant's second field is the hash of
-    /// the nearest enclosing key.
+    /// For each scalar other than `null`, collects the hash of its key and the hash of its value. The
+    /// variant's second field is the hash of the nearest enclosing key.
     Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::replica::{PeerHealth, Replica, Stats, Status};
 use crate::types::SetId;
 
-/// A handle for the status, counters and settings of the replica. It cannot submit raw requests, because the members of a
-/// [`Replicated`](super::Replicated) could not decode them.
+/// A handle for the status, counters and settings of the replica. It cannot submit raw requests, because the
+/// members of a [`Replicated`](super::Replicated) could not decode them.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaControl<'a>(pub(super) &'a Replica);
 

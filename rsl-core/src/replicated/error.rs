@@ -9,20 +9,23 @@ use crate::node::replicated::NoAnswer;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there is one.
+    /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there
+    /// is one.
     #[error("not the leader{}", named(.0))]
     NotLeader(Option<Leader>),
-    /// The command was not executed. No leader accepted it in time, or this member is still copying its state, or this member has clock
-    /// readings from too few members.
+    /// The command was not executed. No leader accepted it in time, or this member is still copying its
+    /// state, or this member has clock readings from too few members.
     #[error("no leader has taken the command")]
     NotTaken,
     /// Too many requests are pending. Nothing was executed.
     #[error("too many requests wait; try again")]
     Busy,
-    /// The command is too large, cannot be encoded, or cannot be decoded from its own encoding. Nothing was executed.
+    /// The command is too large, cannot be encoded, or cannot be decoded from its own encoding. Nothing was
+    /// executed.
     #[error("the command cannot be replicated: {0}")]
     Invalid(io::Error),
-    /// The command needs a [version](super::Application::required_version) that not all members have yet. Nothing was executed.
+    /// The command needs a [version](super::Application::required_version) that not all members have yet.
+    /// Nothing was executed.
     #[error("the command needs version {needs} of the service, and the set has version {version}")]
     #[non_exhaustive]
     TooEarly {
@@ -34,19 +37,20 @@ pub enum WriteError {
     /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
     Stopped,
-    /// The member lost the leadership during the call, or the call timed out. The command may have been executed, or may be executed later.
-    /// A client that numbers its requests can safely repeat the request.
+    /// The member lost the leadership during the call, or the call timed out. The command may have been
+    /// executed, or may be executed later. A client that numbers its requests can safely repeat the request.
     #[error("the outcome is unknown{}", named(.0))]
     Unknown(Option<Leader>),
     /// A later request of the same client was executed. The set no longer has the answer to this request.
     #[error("a later request of this client was executed")]
     Outdated,
-    /// The request was already executed, but its answer is no longer available. The answer was evicted by later answers, could not be
-    /// encoded, or was encoded by another version. A request that an operator has skipped also gets this error.
+    /// The request was already executed, but its answer is no longer available. The answer was evicted by
+    /// later answers, could not be encoded, or was encoded by another version. A request that an operator has
+    /// skipped also gets this error.
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
-    /// The set no longer has a record of this client, so it cannot tell whether an earlier attempt was executed. This call has executed
-    /// nothing, and a retry gets the same error.
+    /// The set no longer has a record of this client, so it cannot tell whether an earlier attempt was
+    /// executed. This call has executed nothing, and a retry gets the same error.
     #[error(
         "the outcome is unknown: the set has forgotten which requests of this client up to number {up_to} it has executed"
     )]
@@ -64,8 +68,8 @@ pub enum WriteError {
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
     #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
     KeysFull,
-    /// The retention period of the idempotency key had ended before the request could be applied. An earlier attempt may have been
-    /// executed.
+    /// The retention period of the idempotency key had ended before the request could be applied. An earlier
+    /// attempt may have been executed.
     #[error(
         "the outcome is unknown: the retention of the key was over before the request was applied, or the time of the set is ahead \
          (see docs/RECOVERY.md#a-wrong-clock)"
@@ -80,8 +84,8 @@ pub enum WriteError {
     /// The checkpoint was taken, but could not be copied to the backup file.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
-    /// There is no new checkpoint, because [`save`](super::Application::save) fails, or [`load`](super::Application::load) does not bring
-    /// back the state that `save` has written.
+    /// There is no new checkpoint, because [`save`](super::Application::save) fails, or
+    /// [`load`](super::Application::load) does not bring back the state that `save` has written.
     #[error("the application cannot take a checkpoint: {0} (see docs/RECOVERY.md#checkpoints-fail)")]
     Unproven(String),
 }
@@ -89,10 +93,11 @@ pub enum WriteError {
 /// What a caller should do after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advice {
-    /// Nothing was executed. A retry may succeed after a pause, or if it is sent to the leader. The matching HTTP status is 503.
+    /// Nothing was executed. A retry may succeed after a pause, or if it is sent to the leader. The matching
+    /// HTTP status is 503.
     Retry,
-    /// The command may have been executed, so a retry is safe only if the request has a request number or an idempotency key. The matching
-    /// HTTP status is 504.
+    /// The command may have been executed, so a retry is safe only if the request has a request number or an
+    /// idempotency key. The matching HTTP status is 504.
     Unknown,
     /// Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
@@ -174,8 +179,8 @@ pub enum ChangeError {
     /// The request failed with one of the errors that a write can have.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// The membership change failed. The member does not exist, already exists or does not answer, or the change would leave the set unable
-    /// to make progress.
+    /// The membership change failed. The member does not exist, already exists or does not answer, or the
+    /// change would leave the set unable to make progress.
     #[error("{0}")]
     Member(String),
 }

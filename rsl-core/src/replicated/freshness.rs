@@ -1,7 +1,8 @@
 //! Tracks when this member was last known to be up to date.
 //!
-//! Only a consistent read shows that a member is current: a heartbeat may come from a deposed leader, or have waited in the socket of a
-//! frozen process. So a member makes such a read at intervals, and local reads and streams use the result.
+//! Only a consistent read shows that a member is current: a heartbeat may come from a deposed leader, or have
+//! waited in the socket of a frozen process. So a member makes such a read at intervals, and local reads and
+//! streams use the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +18,11 @@ use crate::replica::timer::Timer;
 /// The usual and the shortest interval between two periodic consistent reads.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// How many background reads run within the `max_age` that a caller passed to `read_recent`. There are several, so that one slow read does
-/// not make the state count as stale.
+/// How many background reads run within the `max_age` that a caller passed to `read_recent`. There are
+/// several, so that one slow read does not make the state count as stale.
 const READS_PER_AGE: u32 = 4;
-/// How long the periodic consistent reads keep their shorter interval after a caller has passed a small `max_age` to `read_recent`.
+/// How long the periodic consistent reads keep their shorter interval after a caller has passed a small
+/// `max_age` to `read_recent`.
 const WANTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -31,12 +33,14 @@ pub(super) struct Freshness {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The latest successful consistent read, as a pair: how many times the state had been loaded (`Progress::run`), and when the read
-    /// began. Until the state is loaded again, it contains every write that was acknowledged before that time.
+    /// The latest successful consistent read, as a pair: how many times the state had been loaded
+    /// (`Progress::run`), and when the read began. Until the state is loaded again, it contains every write
+    /// that was acknowledged before that time.
     current: Option<(u64, Instant)>,
     /// The smallest `max_age` that was recently passed to `read_recent`, and the time of that call.
     wanted: Option<(Duration, Instant)>,
-    /// The context for the periodic reads. It is `None` before the replica has started and after it has stopped.
+    /// The context for the periodic reads. It is `None` before the replica has started and after it has
+    /// stopped.
     reader: Option<Arc<Reader>>,
     timer: Option<Timer>,
 }
@@ -71,8 +75,8 @@ impl Freshness {
         known.timer = None;
     }
 
-    /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is how many times the state had been loaded
-    /// (`Progress::run`).
+    /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is how many times
+    /// the state had been loaded (`Progress::run`).
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
         let known = &mut *self.known.lock();
         known.current = known.current.max(Some((run, begun)));
@@ -81,8 +85,8 @@ impl Freshness {
         }
     }
 
-    /// If the state was confirmed as up to date within the last `age`, returns how many times it had been loaded by then (`Progress::run`).
-    /// Otherwise returns `None`.
+    /// If the state was confirmed as up to date within the last `age`, returns how many times it had been
+    /// loaded by then (`Progress::run`). Otherwise returns `None`.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let mut known = self.known.lock();
         let now = Instant::now();
@@ -97,8 +101,8 @@ impl Freshness {
         run
     }
 
-    /// Returns true if no consistent read has succeeded for about one read timeout. While this is true, the progress watchers are woken
-    /// periodically.
+    /// Returns true if no consistent read has succeeded for about one read timeout. While this is true, the
+    /// progress watchers are woken periodically.
     pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::SeqCst)
     }
@@ -139,8 +143,8 @@ impl Freshness {
             drop(open);
             if answer.is_ok() {
                 own.confirm(run, begun);
-                // A read only proves that the state was current when the read began. So after a slow read, for example during an outage,
-                // start the next read immediately.
+                // A read only proves that the state was current when the read began. So after a slow read,
+                // for example during an outage, start the next read immediately.
                 if begun.elapsed() > 2 * interval {
                     own.schedule(&mut own.known.lock(), Instant::now());
                 }
@@ -158,7 +162,8 @@ impl Known {
         self.wanted_interval().min(reader.read_timeout / READS_PER_AGE).max(SHORTEST_INTERVAL)
     }
 
-    /// Returns true if the last successful consistent read will be older than the read timeout at the next tick.
+    /// Returns true if the last successful consistent read will be older than the read timeout at the next
+    /// tick.
     fn is_overdue(&self, reader: &Reader) -> bool {
         let last = self.current.map_or(reader.started, |(_, at)| at);
         last.elapsed() + self.interval(reader) >= reader.read_timeout

@@ -29,7 +29,8 @@ use crate::types::{Decree, MemberId, MemberSet};
 
 /// The pause between two steps of a shutdown.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The pause between two reads of `ready`. A read fails without waiting if the member's state contradicts the log.
+/// The pause between two reads of `ready`. A read fails without waiting if the member's state contradicts the
+/// log.
 const READY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The member that leads the set.
@@ -49,14 +50,15 @@ pub struct Progress {
     pub is_leader: bool,
     /// The last applied decree.
     pub applied: Decree,
-    /// How many times the application's state was loaded. It is loaded at the start, and at each restart in place.
+    /// How many times the application's state was loaded. It is loaded at the start, and at each restart in
+    /// place.
     pub run: u64,
     /// Whether the replica has stopped. All pending calls have then ended too.
     pub has_ended: bool,
 }
 
-/// A handle to the replica of a replicated application. Clones refer to the same replica. The replica stops when the last handle is
-/// dropped, or when [`shutdown`](Self::shutdown) is called.
+/// A handle to the replica of a replicated application. Clones refer to the same replica. The replica stops
+/// when the last handle is dropped, or when [`shutdown`](Self::shutdown) is called.
 pub struct Replicated<A: Replicable>(pub(super) Arc<Inner<A>>);
 
 pub(super) struct Inner<A: Replicable> {
@@ -64,7 +66,8 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
-    /// The last known member list. It is cached, because a replica that restarts in place has no list until it has loaded its state.
+    /// The last known member list. It is cached, because a replica that restarts in place has no list until
+    /// it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
 }
 
@@ -82,7 +85,8 @@ impl<A: Replicable> fmt::Debug for Replicated<A> {
 
 impl<A: Replicable> Drop for Inner<A> {
     fn drop(&mut self) {
-        // Unloading waits for threads, and the caller may not be allowed to block, so another thread unloads the replica.
+        // Unloading waits for threads, and the caller may not be allowed to block, so another thread unloads
+        // the replica.
         let replica = self.replica.clone();
         if let Err(error) =
             std::thread::Builder::new().name("rsl end".to_owned()).spawn(move || replica.unload())
@@ -92,8 +96,8 @@ impl<A: Replicable> Drop for Inner<A> {
     }
 }
 
-/// Returns the members of `set`, each with the client address that it has announced. An announced address overrides the stored address,
-/// which may be stale after a restore from a backup.
+/// Returns the members of `set`, each with the client address that it has announced. An announced address
+/// overrides the stored address, which may be stale after a restore from a backup.
 fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
     let mut members = members_of(set);
     let shared = replica.shared();
@@ -106,7 +110,8 @@ fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
     members
 }
 
-/// The member that leads the set, as far as this member knows. A member that has heard of no primary for a while returns `None`.
+/// The member that leads the set, as far as this member knows. A member that has heard of no primary for a
+/// while returns `None`.
 pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
     let node = replica.leader()?;
     let members = announced(replica, &replica.configuration().1);
@@ -135,7 +140,8 @@ pub(super) async fn blocking<T: Send + 'static>(
     })
 }
 
-/// Arranges for the process to exit if the replica stops without being asked to, so that the service manager restarts the process.
+/// Arranges for the process to exit if the replica stops without being asked to, so that the service manager
+/// restarts the process.
 fn exit_after_failure(replica: Replica) -> std::io::Result<()> {
     let watch = move || {
         if let Some(reason) = replica.wait().filter(|reason| !matches!(reason, StopReason::Unloaded)) {
@@ -153,8 +159,9 @@ fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
 }
 
 impl<A: Application> Replicated<A> {
-    /// Restores the state from the directory and joins the set. `create` returns an application with an empty state. The replica calls
-    /// `create` again whenever it loads a checkpoint or verifies one that it has saved.
+    /// Restores the state from the directory and joins the set. `create` returns an application with an empty
+    /// state. The replica calls `create` again whenever it loads a checkpoint or verifies one that it has
+    /// saved.
     ///
     /// # Errors
     /// When the settings are invalid, the directory cannot be used, or the ports are taken.
@@ -175,9 +182,9 @@ impl<A: Application> Replicated<A> {
 }
 
 impl<D: DiskApplication> Replicated<OnDisk<D>> {
-    /// Resumes from the application's stored state, and joins the set. If that state is empty or too old, the member then copies the state
-    /// from another member. You may delete the store and keep the member directory. Never delete the member directory while keeping the
-    /// store.
+    /// Resumes from the application's stored state, and joins the set. If that state is empty or too old, the
+    /// member then copies the state from another member. You may delete the store and keep the member
+    /// directory. Never delete the member directory while keeping the store.
     ///
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
@@ -187,21 +194,22 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Starts the replica. `machine` creates the `Machine`, and receives the value of the setting `stream_memory` as its argument.
+    /// Starts the replica. `machine` creates the `Machine`, and receives the value of the setting
+    /// `stream_memory` as its argument.
     pub(super) async fn launch(
         settings: Settings,
         machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
-        // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks only inside `block_on`, so
-        // calls from other threads could stall.
+        // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks
+        // only inside `block_on`, so calls from other threads could stall.
         let is_driven = |runtime: &Handle| {
             settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
         };
         let helpers = runtime.clone().filter(is_driven);
         let setup = settings.into_setup()?;
-        // Create the handle on the thread that starts the replica. If the caller stops waiting, the handle is then dropped, which stops the
-        // replica.
+        // Create the handle on the thread that starts the replica. If the caller stops waiting, the handle is
+        // then dropped, which stops the replica.
         let start = move || {
             let memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
             let machine = within(runtime.as_ref(), || machine(memory));
@@ -227,8 +235,9 @@ impl<A: Replicable> Replicated<A> {
         blocking(start).await.map_err(StartFailure::Thread)?
     }
 
-    /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then. Only the
-    /// leader accepts the command; see [`write_anywhere`](Self::write_anywhere). Dropping the future does not cancel the command.
+    /// Replicates a command and returns the answer of the application. The command is on stable storage of a
+    /// majority by then. Only the leader accepts the command; see [`write_anywhere`](Self::write_anywhere).
+    /// Dropping the future does not cancel the command.
     ///
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
@@ -238,8 +247,8 @@ impl<A: Replicable> Replicated<A> {
         answer_of(self.submit(request, cookie_of)?.await)
     }
 
-    /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was unknown, the command is
-    /// not applied again. What the repeat gets depends on what the set still knows:
+    /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was
+    /// unknown, the command is not applied again. What the repeat gets depends on what the set still knows:
     ///
     /// | the set keeps | of | a repeat gets |
     /// |---|---|---|
@@ -248,11 +257,12 @@ impl<A: Replicable> Replicated<A> {
     /// | the last number | up to a million forgotten clients | [`WriteError::Forgotten`] |
     /// | the highest number | all others together | [`WriteError::Forgotten`] |
     ///
-    /// Once the last row applies, a new client with a low number gets that error too, because the set cannot distinguish it from a
-    /// forgotten client. The error names the number to exceed.
+    /// Once the last row applies, a new client with a low number gets that error too, because the set cannot
+    /// distinguish it from a forgotten client. The error names the number to exceed.
     ///
-    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the encoded forms. In JSON it
-    /// ignores all order, and fields that are zero, empty or `null`. Any other codec must give equal bytes for equal commands.
+    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the
+    /// encoded forms. In JSON it ignores all order, and fields that are zero, empty or `null`. Any other
+    /// codec must give equal bytes for equal commands.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and the errors in the table above.
@@ -289,7 +299,8 @@ impl<A: Replicable> Replicated<A> {
         answer_of(call.await)
     }
 
-    /// Registers a call and submits its request to the replica. `cookie` turns the call's number into the request cookie.
+    /// Registers a call and submits its request to the replica. `cookie` turns the call's number into the
+    /// request cookie.
     pub(super) fn submit(
         &self,
         request: Bytes,
@@ -312,8 +323,9 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Performs a consistent read, and can be called on any member. `read` sees every write that was acknowledged before this call. Many
-    /// reads can share the one round of messages that confirms that the state is current, and nothing is written.
+    /// Performs a consistent read, and can be called on any member. `read` sees every write that was
+    /// acknowledged before this call. Many reads can share the one round of messages that confirms that the
+    /// state is current, and nothing is written.
     ///
     /// # Errors
     /// When the [read timeout](Settings::read_timeout) expires first, or the replica has ended.
@@ -335,7 +347,8 @@ impl<A: Replicable> Replicated<A> {
                     core.state_within(Duration::ZERO)
                 };
                 match core.state_within(Duration::ZERO).or_else(short_wait).or_else(last_try) {
-                    // The replica has restarted in place since the read was confirmed, so this state may be stale. Start the read again.
+                    // The replica has restarted in place since the read was confirmed, so this state may be
+                    // stale. Start the read again.
                     Some(state) if state.run() != run => break,
                     Some(state) if state.is_torn() => return Err(ReadError::Stopped),
                     Some(state) => return Ok(read(&state)),
@@ -349,14 +362,16 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads the local state without contacting other members. The state contains every write that was acknowledged more than `max_age`
-    /// ago. The call blocks its thread while a batch is applied.
+    /// Reads the local state without contacting other members. The state contains every write that was
+    /// acknowledged more than `max_age` ago. The call blocks its thread while a batch is applied.
     ///
-    /// A member normally confirms once a second that it is up to date. Only while callers pass a small `max_age` does it confirm more
-    /// often, up to a hundred times a second. So the first call with a `max_age` below two seconds may fail at a healthy member.
+    /// A member normally confirms once a second that it is up to date. Only while callers pass a small
+    /// `max_age` does it confirm more often, up to a hundred times a second. So the first call with a
+    /// `max_age` below two seconds may fail at a healthy member.
     ///
     /// # Errors
-    /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when the replica has ended.
+    /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when
+    /// the replica has ended.
     pub fn read_recent<R>(&self, max_age: Duration, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
         let Inner { replica, machine, .. } = &*self.0;
         if self.has_ended() {
@@ -375,17 +390,18 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads whatever state this member has. The state may be arbitrarily stale, and even older than the state that an earlier call saw. It
-    /// may also be **empty**, if the member has a new disk or has failed to load a state. To answer a client, use
-    /// [`read_recent`](Self::read_recent). The call blocks its thread while a batch is applied. With `prove_checkpoints` off, it also
-    /// blocks while a copy of the state is loaded.
+    /// Reads whatever state this member has. The state may be arbitrarily stale, and even older than the
+    /// state that an earlier call saw. It may also be **empty**, if the member has a new disk or has failed
+    /// to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its
+    /// thread while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the
+    /// state is loaded.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }
 
-    /// Waits until this member has applied every write that was acknowledged before this call. Returns how many times the state has been
-    /// loaded ([`Progress::run`]), because loading it again voids that guarantee. If the call has to wait and `until` is `None`, it stores
-    /// the read's deadline in `until`.
+    /// Waits until this member has applied every write that was acknowledged before this call. Returns how
+    /// many times the state has been loaded ([`Progress::run`]), because loading it again voids that
+    /// guarantee. If the call has to wait and `until` is `None`, it stores the read's deadline in `until`.
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
@@ -415,7 +431,8 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Waits until a consistent read succeeds, which shows that the set is available and this member is up to date.
+    /// Waits until a consistent read succeeds, which shows that the set is available and this member is up to
+    /// date.
     ///
     /// # Errors
     /// When the replica ends first.
@@ -429,20 +446,22 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Makes a consistent read. If it succeeds, records that this member is up to date, which local reads and streams rely on.
+    /// Makes a consistent read. If it succeeds, records that this member is up to date, which local reads and
+    /// streams rely on.
     pub(super) async fn confirm_current(&self) -> Result<(), ReadError> {
         let begun = Instant::now();
         self.read_state(State::run).await.map(|run| self.0.machine.freshness.confirm(run, begun))
     }
 
-    /// The member that leads the set, as far as this member knows. This member returns itself only when it [is the
-    /// leader](Self::is_leader).
+    /// The member that leads the set, as far as this member knows. This member returns itself only when it
+    /// [is the leader](Self::is_leader).
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         leader_of(&self.0.replica).filter(|leader| leader.id != self.0.replica.node().id || self.is_leader())
     }
 
-    /// Returns whether this member is the leader. A leader's state contains every write that earlier leaders have acknowledged.
+    /// Returns whether this member is the leader. A leader's state contains every write that earlier leaders
+    /// have acknowledged.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.0.replica.is_primary_as_told() && self.0.machine.core.is_recovered()
@@ -459,7 +478,8 @@ impl<A: Replicable> Replicated<A> {
         announced(&self.0.replica, &known)
     }
 
-    /// Waits until this member knows of a leader other than `known`, and returns it. `None` means that there is an election.
+    /// Waits until this member knows of a leader other than `known`, and returns it. `None` means that there
+    /// is an election.
     ///
     /// # Errors
     /// When the replica has ended.
@@ -475,15 +495,15 @@ impl<A: Replicable> Replicated<A> {
         Err(ReadError::Stopped)
     }
 
-    /// Returns a receiver that holds this member's current role and position, and reports changes to them. Holding a `borrow()` of the
-    /// receiver delays other watchers, but not the member.
+    /// Returns a receiver that holds this member's current role and position, and reports changes to them.
+    /// Holding a `borrow()` of the receiver delays other watchers, but not the member.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Progress> {
         self.0.machine.watchers.add(&self.0.machine.progress)
     }
 
-    /// Like `watch`, but the member is blocked while the caller holds the guard from the receiver's `borrow()`. The caller must drop that
-    /// guard promptly.
+    /// Like `watch`, but the member is blocked while the caller holds the guard from the receiver's
+    /// `borrow()`. The caller must drop that guard promptly.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.0.machine.progress.subscribe()
     }
@@ -503,23 +523,25 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.is_closing() || self.has_ended()
     }
 
-    /// The [version](Application::service_version) of the set, as of the last log entry that this member has applied.
+    /// The [version](Application::service_version) of the set, as of the last log entry that this member has
+    /// applied.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.0.machine.core.version()
     }
 
-    /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and returns the reason.
+    /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and
+    /// returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
-        // Wait asynchronously first, so that the blocking wait below is short. Otherwise dropping this future would leave a blocked thread
-        // behind.
+        // Wait asynchronously first, so that the blocking wait below is short. Otherwise dropping this future
+        // would leave a blocked thread behind.
         let _ = self.progress().wait_for(|progress| progress.has_ended).await;
         let replica = self.0.replica.clone();
         blocking(move || replica.wait()).await.ok().flatten()
     }
 
-    /// Gives up the leadership of this member, if it leads and another one can take over. Waits until that leadership has ended.
-    /// The member keeps its state and continues to answer reads.
+    /// Gives up the leadership of this member, if it leads and another one can take over. Waits until that
+    /// leadership has ended. The member keeps its state and continues to answer reads.
     pub async fn transfer_leadership(&self) {
         let Inner { replica, machine, .. } = &*self.0;
         let term = machine.core.term();
@@ -534,12 +556,12 @@ impl<A: Replicable> Replicated<A> {
         self.members().iter().filter(|member| member.is_voting()).count() > 1
     }
 
-    /// Stops the replica within ten seconds. New writes at this member fail with [`WriteError::Stopped`], and writes in flight get three
-    /// seconds to complete. A leader then transfers its leadership, so that the other members can write to its successor without waiting
-    /// for an election delay.
+    /// Stops the replica within ten seconds. New writes at this member fail with [`WriteError::Stopped`], and
+    /// writes in flight get three seconds to complete. A leader then transfers its leadership, so that the
+    /// other members can write to its successor without waiting for an election delay.
     ///
-    /// The member does not apply the rest of its backlog, and a running `save` or `load` gets an I/O error. The member does wait for a
-    /// running `apply`, store transaction or digest to finish.
+    /// The member does not apply the rest of its backlog, and a running `save` or `load` gets an I/O error.
+    /// The member does wait for a running `apply`, store transaction or digest to finish.
     pub async fn shutdown(&self) {
         let replica = self.0.replica.clone();
         let machine = Arc::clone(&self.0.machine);

@@ -1,7 +1,9 @@
-//! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and decoding [V7-53] [V7-60].
+//! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and
+//! decoding [V7-53] [V7-60].
 //!
-//! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum traits would change type
-//! inference in every program that uses this library. The macros pass in the functions that they need from that crate.
+//! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum
+//! traits would change type inference in every program that uses this library. The macros pass in the
+//! functions that they need from that crate.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -13,15 +15,16 @@ use serde::Serialize;
 use super::Codec;
 use super::command_hash::{CommandHasher, key};
 
-/// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as white space.
+/// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as
+/// white space.
 const SEAL: &[u8] = b" ";
 
 /// A function that parses arbitrary JSON into a `Value`.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 
-/// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The suffix `SEAL` makes decoding
-/// fail in any build of the service that would drop a field. `SEAL` is used only if `wants_seal` is set, which means that the service
-/// declares no versions.
+/// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The
+/// suffix `SEAL` makes decoding fail in any build of the service that would drop a field. `SEAL` is used only
+/// if `wants_seal` is set, which means that the service declares no versions.
 ///
 /// # Errors
 /// When the bytes do not decode to the same value.
@@ -33,8 +36,9 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
         if written.hash == print(&copy, CommandHasher::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
-        // Compare again without the fields that were decoded as defaults, because the type may skip them on purpose. Do not append the
-        // `SEAL` suffix to such a command, because that suffix makes decoding fail if any field is dropped.
+        // Compare again without the fields that were decoded as defaults, because the type may skip them on
+        // purpose. Do not append the `SEAL` suffix to such a command, because that suffix makes decoding fail
+        // if any field is dropped.
         let blanks = RefCell::default();
         print(&copy, CommandHasher::NotingBlanks(&blanks))?;
         let without = CommandHasher::Without(&blanks.borrow());
@@ -60,8 +64,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
 ) -> io::Result<()> {
     let Some(bytes) = bytes.strip_suffix(SEAL) else { return Ok(()) };
     let mut again = Vec::with_capacity(bytes.len());
-    // Skip the check if re-encoding gives the same bytes, or if it fails. It fails for a variant that the type can still deserialize but no
-    // longer serializes.
+    // Skip the check if re-encoding gives the same bytes, or if it fails. It fails for a variant that the
+    // type can still deserialize but no longer serializes.
     if command.encode(&mut again).is_err() || again == bytes {
         return Ok(());
     }
@@ -74,8 +78,9 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     if lost.is_empty() {
         return Ok(());
     }
-    // A field also appears to be lost if the type deserializes it but never serializes it. To detect this case, replace the field's value
-    // with one that is invalid for every Rust type, and decode again. Decoding fails only if the type reads the field.
+    // A field also appears to be lost if the type deserializes it but never serializes it. To detect this
+    // case, replace the field's value with one that is invalid for every Rust type, and decode again.
+    // Decoding fails only if the type reads the field.
     let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
     let mut spoiled = Vec::new();
     let mut name = None;
@@ -93,8 +98,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     Err(io::Error::other(format!("this version does not know its field {:?}", name.unwrap_or_default())))
 }
 
-/// Returns the keys of the (key, value) pairs that are in `written` but missing from `kept`. A pair does not count as missing if only its
-/// key or only its value has changed.
+/// Returns the keys of the (key, value) pairs that are in `written` but missing from `kept`. A pair does not
+/// count as missing if only its key or only its value has changed.
 fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
     let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
     for scalar in written {
@@ -111,8 +116,8 @@ fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
         .collect()
 }
 
-/// Splits compact JSON after each colon. Yields each piece together with the quoted string before its colon, if any. That string is an
-/// object key, unless it contains an escape.
+/// Splits compact JSON after each colon. Yields each piece together with the quoted string before its colon,
+/// if any. That string is an object key, unless it contains an escape.
 fn pieces(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
     bytes.split_inclusive(|byte| *byte == b':').map(|piece| {
         let text = piece.strip_suffix(b"\":").and_then(|rest| rest.rsplit(|byte| *byte == b'"').next());

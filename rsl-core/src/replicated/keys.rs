@@ -9,8 +9,8 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Key, Kind};
 
 const LONGEST_KEY: usize = 1024;
-/// The shortest time for which an idempotency key is retained. The members' clocks may differ by this much, so a shorter retention could
-/// expire before the request arrives.
+/// The shortest time for which an idempotency key is retained. The members' clocks may differ by this much,
+/// so a shorter retention could expire before the request arrives.
 const SHORTEST_RETENTION: Duration = Duration::from_secs(1);
 
 /// Validates an idempotency key. Returns the key's hash, and how long to keep the key, in microseconds.
@@ -23,7 +23,8 @@ fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteErro
     } else if retention.is_zero() {
         return invalid("the retention of its key is zero".to_owned());
     }
-    // Clients choose the keys, so the hash must not let a client find a key that collides with another client's key.
+    // Clients choose the keys, so the hash must not let a client find a key that collides with another
+    // client's key.
     let digest = Sha256::digest(key);
     let (words, _) = digest.as_chunks();
     let retention = u64::try_from(retention.max(SHORTEST_RETENTION).as_micros()).unwrap_or(u64::MAX);

@@ -30,7 +30,8 @@ const HAS_SLOT: u64 = 1 << 63;
 /// The result that the caller of a successful request gets.
 pub(super) enum Reply<T> {
     Answer(T),
-    /// A checkpoint of this decree has been requested. The `Term` is the leader's term when the request was applied.
+    /// A checkpoint of this decree has been requested. The `Term` is the leader's term when the request was
+    /// applied.
     Checkpoint(Decree, Term),
 }
 
@@ -40,8 +41,8 @@ pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
 pub(super) struct Machine<A: Replicable> {
-    /// The application and its replication state. The watchers of `progress` are woken when this member finishes recovery as leader, and
-    /// when its term ends.
+    /// The application and its replication state. The watchers of `progress` are woken when this member
+    /// finishes recovery as leader, and when its term ends.
     pub(super) core: Core<Typed<A>>,
     pub(super) turnstile: Turnstile,
     pub(super) freshness: Arc<Freshness>,
@@ -51,12 +52,13 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The instant from which the clock of `core` counts.
     created: std::time::Instant,
-    /// Limits how many numbered requests can be pending at the leader. Each holds one permit until it is executed or aborted.
+    /// Limits how many numbered requests can be pending at the leader. Each holds one permit until it is
+    /// executed or aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
-    /// The channel to the task that completes the waiting calls after a decree is applied. Without that task, the execution thread
-    /// completes them.
+    /// The channel to the task that completes the waiting calls after a decree is applied. Without that task,
+    /// the execution thread completes them.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) watchers: Watchers,
@@ -64,8 +66,8 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
-    /// A marker that is dropped after all other fields. A test set keeps a weak reference to it, to detect when the application has closed
-    /// its store.
+    /// A marker that is dropped after all other fields. A test set keeps a weak reference to it, to detect
+    /// when the application has closed its store.
     #[cfg(feature = "testing")]
     pub(super) exists: Arc<()>,
 }
@@ -109,8 +111,8 @@ impl<A: Replicable> Machine<A> {
     }
 
     fn change_progress(&self, change: impl FnOnce(&mut Progress)) {
-        // Skip the notification if nobody is watching, because it would still cost time. Update the value in any case, for watchers that
-        // subscribe later.
+        // Skip the notification if nobody is watching, because it would still cost time. Update the value in
+        // any case, for watchers that subscribe later.
         self.progress.send_if_modified(|progress| {
             change(progress);
             self.progress.receiver_count() > 0
@@ -122,8 +124,8 @@ impl<A: Replicable> Machine<A> {
         self.is_closing.store(true, Ordering::SeqCst);
     }
 
-    /// Whether an orderly stop has begun. Each call registers itself before it checks this flag. So either the stopping code finds the
-    /// registered call, or the call finds the flag set.
+    /// Whether an orderly stop has begun. Each call registers itself before it checks this flag. So either
+    /// the stopping code finds the registered call, or the call finds the flag set.
     pub(super) fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::SeqCst)
     }
@@ -132,8 +134,8 @@ impl<A: Replicable> Machine<A> {
         if self.is_closing() { Err(Refused::ShuttingDown) } else { Ok(()) }
     }
 
-    /// Waits for a checkpoint of `decree` or later. Returns `None` if this member's `term` as leader ends first, because only a leader
-    /// copies the checkpoints of other members.
+    /// Waits for a checkpoint of `decree` or later. Returns `None` if this member's `term` as leader ends
+    /// first, because only a leader copies the checkpoints of other members.
     pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
         let has_ended = |newest: &Option<(Decree, PathBuf)>| {
@@ -143,8 +145,8 @@ impl<A: Replicable> Machine<A> {
         newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
     }
 
-    /// Returns the number of the call that submitted a finished request. If the request holds a permit of `numbered_slots`, releases that
-    /// permit.
+    /// Returns the number of the call that submitted a finished request. If the request holds a permit of
+    /// `numbered_slots`, releases that permit.
     fn end_request(&self, cookie: Cookie) -> Option<usize> {
         if cookie.0 & HAS_SLOT != 0 {
             self.numbered_slots.add_permits(1);
@@ -154,7 +156,8 @@ impl<A: Replicable> Machine<A> {
 
     fn end_term(&self) {
         self.core.end_term();
-        // Wake the callers that wait for a checkpoint, so that they notice that this member is no longer the leader.
+        // Wake the callers that wait for a checkpoint, so that they notice that this member is no longer the
+        // leader.
         self.checkpoint.send_modify(|_| ());
     }
 
@@ -162,7 +165,8 @@ impl<A: Replicable> Machine<A> {
         if answers.is_empty() {
             return;
         }
-        // If there is only one caller, wake it directly, because waking the helper task would take just as long.
+        // If there is only one caller, wake it directly, because waking the helper task would take just as
+        // long.
         let unsent = match self.ends_calls.as_ref() {
             // Sending fails if the async runtime has ended. This thread then completes the calls itself.
             Some(ends_calls) if answers.len() > 1 => ends_calls.send(answers).err().map(|unsent| unsent.0),
@@ -267,8 +271,8 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
     }
 }
 
-/// Spawns a task that delivers answers to the pending calls. Waking the callers from inside the async runtime is much cheaper than waking
-/// them from another thread.
+/// Spawns a task that delivers answers to the pending calls. Waking the callers from inside the async runtime
+/// is much cheaper than waking them from another thread.
 fn end_calls<T: Send + 'static>(
     calls: &Arc<Calls<Outcome<T>>>,
     runtime: &Handle,
@@ -283,8 +287,8 @@ fn end_calls<T: Send + 'static>(
     sender
 }
 
-/// The answers that are queued for the task that completes calls. If the async runtime shuts down, dropping this value delivers the
-/// remaining answers.
+/// The answers that are queued for the task that completes calls. If the async runtime shuts down, dropping
+/// this value delivers the remaining answers.
 struct Given<T> {
     answers: mpsc::UnboundedReceiver<Answers<T>>,
     calls: Arc<Calls<Outcome<T>>>,
@@ -299,7 +303,8 @@ impl<T> Drop for Given<T> {
     }
 }
 
-/// Returns the request cookie for the call with this number. Cookie 0 is reserved for requests that no caller waits for.
+/// Returns the request cookie for the call with this number. Cookie 0 is reserved for requests that no caller
+/// waits for.
 pub(super) const fn cookie_of(call: usize) -> Cookie {
     Cookie(call as u64 + 1)
 }
@@ -331,8 +336,8 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
-        // Publish `run`, which counts how often the state has been loaded. Reads that the restart interrupted wait for this count to
-        // change, and then retry.
+        // Publish `run`, which counts how often the state has been loaded. Reads that the restart interrupted
+        // wait for this count to change, and then retry.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());
@@ -348,14 +353,14 @@ impl<A: Replicable> node::Host for Machine<A> {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
         match self.core.execute(vote, self, &mut waiting) {
-            // Propagate the application's panic, except during startup. Startup runs on the caller's thread, so the failure is returned as
-            // an error instead.
+            // Propagate the application's panic, except during startup. Startup runs on the caller's thread,
+            // so the failure is returned as an error instead.
             Err(ended)
                 if ended.is_panic
                     && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>
             {
-                // Log the reason here: the panic message lacks the command's position, and the service may never print why its replica has
-                // ended.
+                // Log the reason here: the panic message lacks the command's position, and the service may
+                // never print why its replica has ended.
                 tracing::error!(why = ended.why, "the application cannot continue: the replica stops");
                 std::panic::resume_unwind(Box::new(ended.why))
             }

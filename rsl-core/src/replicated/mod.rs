@@ -1,4 +1,5 @@
-//! A replicated application with async calls: writes that return their answer, and consistent reads at every member.
+//! A replicated application with async calls: writes that return their answer, and consistent reads at every
+//! member.
 //!
 //! ```no_run
 //! use std::collections::BTreeMap;
@@ -54,8 +55,9 @@
 //! | notice members whose states differ | [`StateDigest`] |
 //! | upgrade the service while it runs | [`Application::service_version`] |
 //!
-//! The calls need no particular async runtime. None of them blocks its thread for more than a millisecond, apart from your own code in it
-//! and the [local reads](Replicated::read_recent). Every future may be dropped at any time:
+//! The calls need no particular async runtime. None of them blocks its thread for more than a millisecond,
+//! apart from your own code in it and the [local reads](Replicated::read_recent). Every future may be dropped
+//! at any time:
 //!
 //! | call | if its future is dropped |
 //! |---|---|

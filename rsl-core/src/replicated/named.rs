@@ -11,12 +11,13 @@ use crate::types::MemberId;
 const OWN: [&str; 7] =
     ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
 
-/// The .NET binding passes a setting with this name if it implements `stop_host` itself. The library then never ends the process because of
-/// `stop_host`. The binding cannot simply turn `stop_host` off, because an environment variable could override that.
+/// The .NET binding passes a setting with this name if it implements `stop_host` itself. The library then
+/// never ends the process because of `stop_host`. The binding cannot simply turn `stop_host` off, because an
+/// environment variable could override that.
 const BINDING_STOPS_HOST: &str = "binding_stops_host";
 
-/// A list of settings, as pairs of name and value. If a name occurs twice, the later value wins. Each error message begins with the
-/// setting's name as the user wrote it.
+/// A list of settings, as pairs of name and value. If a name occurs twice, the later value wins. Each error
+/// message begins with the setting's name as the user wrote it.
 #[derive(Clone, Debug)]
 pub struct Named(Vec<(String, String)>);
 
@@ -78,7 +79,8 @@ impl Named {
     /// Creates the directory of the application's store if it does not exist, and returns its path.
     ///
     /// # Errors
-    /// When the parent directory of the store or of the data directory is missing, for example because a volume is not mounted yet.
+    /// When the parent directory of the store or of the data directory is missing, for example because a
+    /// volume is not mounted yet.
     pub fn make_store(&self) -> Result<PathBuf, String> {
         let directory = self.directory()?;
         let id = self.id()?;
@@ -111,7 +113,8 @@ impl Named {
         Ok(self.get("members", list)?.unwrap_or_default())
     }
 
-    /// Builds the complete `Settings` of a member. The founders of a new set wait for each other, unless a setting says otherwise.
+    /// Builds the complete `Settings` of a member. The founders of a new set wait for each other, unless a
+    /// setting says otherwise.
     ///
     /// # Errors
     /// When a setting is missing or wrong.
@@ -144,14 +147,15 @@ impl Named {
     /// Returns the data directory, the member id and the member list with which a backup is restored.
     ///
     /// # Errors
-    /// When a member with these settings would fail to start, or would not find the restored files and would create an empty set instead.
+    /// When a member with these settings would fail to start, or would not find the restored files and would
+    /// create an empty set instead.
     pub fn for_restore(&self) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
         let setup = self.settings()?.into_setup().map_err(|error| error.to_string())?;
         if !setup.config().member_id_in_working_dir {
             return Err("member_id_in_working_dir is off, but a restore writes into a directory with the id of the member".to_owned());
         }
-        // Leave out the client addresses, because every restored member must store the same member list. Each member announces its client
-        // address when it runs.
+        // Leave out the client addresses, because every restored member must store the same member list. Each
+        // member announces its client address when it runs.
         let members: Vec<_> =
             self.members()?.into_iter().map(|member| member.with_client_address("")).collect();
         if members.is_empty() {
@@ -174,7 +178,8 @@ impl Named {
     fn adjust(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
         let named = self.clone();
         move |mut settings: Settings| {
-            // Apply the settings of `Replicated` now, so that a later call of a `Settings` method can override them.
+            // Apply the settings of `Replicated` now, so that a later call of a `Settings` method can
+            // override them.
             for (name, value) in named.of_replicated() {
                 settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
             }

@@ -8,60 +8,63 @@ use std::time::SystemTime;
 use super::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest};
 use crate::node::replicated::Store;
 
-/// The result of an operation on the application's store. An error of any type can be returned. It stops only this member, and no data is
-/// lost.
+/// The result of an operation on the application's store. An error of any type can be returned. It stops only
+/// this member, and no data is lost.
 pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// An application that keeps its state in a database or in its own files. Start it with
-/// [`Replicated::start_on_disk`](super::Replicated::start_on_disk). As with an [`Application`](super::Application), the state and the batch
-/// alone decide each result.
+/// [`Replicated::start_on_disk`](super::Replicated::start_on_disk). As with an
+/// [`Application`](super::Application), the state and the batch alone decide each result.
 ///
-/// Besides its own data, the application stores a small table of [`Notes`], which record how far it has applied the log. After a restart,
-/// the member reads the notes and applies only the later commands. The log is deleted up to the point that is durable in the store. The
-/// whole state is copied only for a member that needs a copy, and for a backup.
+/// Besides its own data, the application stores a small table of [`Notes`], which record how far it has
+/// applied the log. After a restart, the member reads the notes and applies only the later commands. The log
+/// is deleted up to the point that is durable in the store. The whole state is copied only for a member that
+/// needs a copy, and for a backup.
 pub trait DiskApplication: Send + Sync + 'static {
     /// The type of the commands that change the state.
     type Command: Codec;
     /// The type of the result that a write returns.
     type Answer: Codec;
 
-    /// Applies a batch with [`Batch::run`], and stores the [`Notes`] that `run` returns in the same transaction. The transaction need not
-    /// be durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. Report an
-    /// invalid command in its answer, and do not return an error for it.
+    /// Applies a batch with [`Batch::run`], and stores the [`Notes`] that `run` returns in the same
+    /// transaction. The transaction need not be durable yet, but a crash must keep or lose it as a whole. If
+    /// it is lost, all later transactions must be lost too. Report an invalid command in its answer, and do
+    /// not return an error for it.
     ///
     /// # Errors
     /// When the store fails.
     fn apply(&mut self, batch: Batch<'_, Self::Command, Self::Answer>) -> StoreResult<()>;
 
-    /// Stores `notes`, which may be empty, and makes all changes durable. It is called about once a second while there are writes.
+    /// Stores `notes`, which may be empty, and makes all changes durable. It is called about once a second
+    /// while there are writes.
     ///
     /// # Errors
     /// When the store fails.
     fn sync(&mut self, notes: Notes) -> StoreResult<()>;
 
-    /// Reads one entry of the [`Notes`], the table that the application stores for the library. Returns the value that was last stored
-    /// under `key`.
+    /// Reads one entry of the [`Notes`], the table that the application stores for the library. Returns the
+    /// value that was last stored under `key`.
     ///
     /// # Errors
     /// When the store fails.
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>>;
 
-    /// Returns a snapshot of the current state, such as a read transaction. Another thread saves the snapshot while further batches are
-    /// applied. Leave out the [`Notes`], which the library sends separately.
+    /// Returns a snapshot of the current state, such as a read transaction. Another thread saves the snapshot
+    /// while further batches are applied. Leave out the [`Notes`], which the library sends separately.
     ///
     /// # Errors
     /// After an error, the copy or the backup fails, and this member continues.
     fn snapshot(&self) -> StoreResult<Snapshot>;
 
-    /// Replaces the state with the data that a snapshot has written, and leaves the [`Notes`] unchanged. It may use several transactions,
-    /// because `load` is called again after a crash.
+    /// Replaces the state with the data that a snapshot has written, and leaves the [`Notes`] unchanged. It
+    /// may use several transactions, because `load` is called again after a crash.
     ///
     /// # Errors
     /// When the store fails.
     fn load(&mut self, from: &mut dyn Read) -> StoreResult<()>;
 
-    /// The time at which the application wants its next batch, even an empty one, for instance to end a lease. The library calls this after
-    /// each batch.
+    /// The time at which the application wants its next batch, even an empty one, for instance to end a
+    /// lease. The library calls this after each batch.
     ///
     /// # Errors
     /// When the store fails.
@@ -74,7 +77,8 @@ pub trait DiskApplication: Send + Sync + 'static {
         None
     }
 
-    /// See [`Application::service_version`](super::Application::service_version). [`Batch::version`] returns the version of the set.
+    /// See [`Application::service_version`](super::Application::service_version). [`Batch::version`] returns
+    /// the version of the set.
     fn service_version(&self) -> u32 {
         0
     }
@@ -89,7 +93,8 @@ pub trait DiskApplication: Send + Sync + 'static {
     }
 }
 
-/// Wraps a [`DiskApplication`] for use in a [`Replicated`](super::Replicated). Reads access the application through `Deref`.
+/// Wraps a [`DiskApplication`] for use in a [`Replicated`](super::Replicated). Reads access the application
+/// through `Deref`.
 #[derive(Debug)]
 pub struct OnDisk<D>(pub(crate) D);
 

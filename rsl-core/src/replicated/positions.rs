@@ -1,8 +1,9 @@
-//! Encodes the set's identity into the position of a subscription. This is needed because a recovered or restored set has different
-//! commands at the same positions.
+//! Encodes the set's identity into the position of a subscription. This is needed because a recovered or
+//! restored set has different commands at the same positions.
 //!
-//! Clients store only a position's decree and index, so the identity must fit into those two numbers. The position before command `k` of
-//! decree `d` is encoded as decree `d - 1`, with an index that no real batch reaches:
+//! Clients store only a position's decree and index, so the identity must fit into those two numbers. The
+//! position before command `k` of decree `d` is encoded as decree `d - 1`, with an index that no real batch
+//! reaches:
 //!
 //! | bits of the index | value |
 //! |---|---|
@@ -17,8 +18,8 @@ use crate::types::SetId;
 
 const IS_NAMED: u32 = 1 << 31;
 const INDEX_BITS: u32 = 16;
-/// The number of possible hash values. The hash `0x7fff` is excluded, because it could produce the index `u32::MAX`. Programs may use that
-/// index to mean the end of a decree.
+/// The number of possible hash values. The hash `0x7fff` is excluded, because it could produce the index
+/// `u32::MAX`. Programs may use that index to mean the end of a decree.
 const HASHES: u32 = 0x7fff;
 
 /// A hash of the identity of a set.
@@ -30,7 +31,8 @@ impl History {
         History(u32::try_from(set.fingerprint() % u64::from(HASHES)).unwrap_or_default())
     }
 
-    /// Encodes this hash of the set's identity into the position `at`. Returns `at` unchanged if its numbers leave no room for the hash.
+    /// Encodes this hash of the set's identity into the position `at`. Returns `at` unchanged if its numbers
+    /// leave no room for the hash.
     pub(super) fn name(self, at: Position) -> Position {
         if at.decree.0 == 0 || at.index >> INDEX_BITS != 0 {
             return at;

@@ -14,7 +14,8 @@ use crate::node::replicated::{
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
-/// Reads one entry of the `Notes` in an application's store. Unlike `Core`, it needs no exclusive access to the application.
+/// Reads one entry of the `Notes` in an application's store. Unlike `Core`, it needs no exclusive access to
+/// the application.
 pub(crate) type ReadNote<A> = fn(&A, u32) -> io::Result<Option<Vec<u8>>>;
 
 /// The bytes of the answers of one batch. An answer that cannot be encoded is `None`.
@@ -36,7 +37,8 @@ impl<A: Replicable> Replicated<A> {
         self.read_state(|state| (state.decree(), read(&state.application().0))).await
     }
 
-    /// Saves the present state and loads it into `empty`. Returns what `view` shows of the original and of the copy.
+    /// Saves the present state and loads it into `empty`. Returns what `view` shows of the original and of
+    /// the copy.
     pub(crate) fn save_and_load<R>(&self, empty: &mut A, view: impl Fn(&A) -> R) -> io::Result<[R; 2]> {
         let mut bytes = Vec::new();
         let before = self.read_local(|state| {
@@ -127,7 +129,8 @@ impl<A: Replicable> Standalone<A> {
         Standalone { core: Core::new(Typed(application), create, 0), host: StandaloneHost::default() }
     }
 
-    /// Loads a saved state. If `saved` is `None`, an application on disk keeps the state that is in its store.
+    /// Loads a saved state. If `saved` is `None`, an application on disk keeps the state that is in its
+    /// store.
     pub(crate) fn load(&self, saved: Option<(&mut dyn Read, Decree)>) -> io::Result<()> {
         self.core.load(saved, 1, &self.host)
     }
@@ -176,8 +179,8 @@ impl<A: Replicable> Standalone<A> {
         self.core.state().decree()
     }
 
-    /// Checks that the `Notes` in the store record `decree`, and the same time and clients as `Core` has in memory. A restart depends on
-    /// these values.
+    /// Checks that the `Notes` in the store record `decree`, and the same time and clients as `Core` has in
+    /// memory. A restart depends on these values.
     pub(crate) fn check_notes(&self, note: ReadNote<A>, decree: Decree) -> io::Result<()> {
         let state = self.core.state();
         let note = |key| note(&state.application().0, key);

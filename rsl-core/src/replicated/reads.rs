@@ -13,8 +13,8 @@ use crate::replica::{Refused, Replica, timer};
 /// The maximum number of reads that share one query.
 const MOST: usize = 4096;
 
-/// The number of reads that are woken together. It is small enough that their tasks fit in the run queue of one tokio worker, and stay in
-/// the processor's cache.
+/// The number of reads that are woken together. It is small enough that their tasks fit in the run queue of
+/// one tokio worker, and stay in the processor's cache.
 const PORTION: usize = 128;
 
 /// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this makes no system call.
@@ -30,15 +30,16 @@ async fn give_way() {
     std::future::poll_fn(once).await;
 }
 
-/// The replica's answer to a shared query. `None` means that no query was made, so the read must send its own.
+/// The replica's answer to a shared query. `None` means that no query was made, so the read must send its
+/// own.
 type QueryOutcome = Option<Result<(), Refused>>;
 
 pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
     calls: Arc<Calls<QueryOutcome>>,
-    /// The channel to the helper task that batches reads. For each new read, it carries the number that identifies the read in `calls`. It
-    /// is `None` if no suitable tokio runtime is available.
+    /// The channel to the helper task that batches reads. For each new read, it carries the number that
+    /// identifies the read in `calls`. It is `None` if no suitable tokio runtime is available.
     begun: Option<mpsc::UnboundedSender<usize>>,
 }
 
@@ -60,12 +61,14 @@ impl Reads {
         timer::deadline(self.timeout)
     }
 
-    /// Waits until the local state contains every write that was acknowledged before this call, or until the deadline `until`.
+    /// Waits until the local state contains every write that was acknowledged before this call, or until the
+    /// deadline `until`.
     pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
         let mut helper = self.begun.as_ref();
         loop {
             let call = self.calls.begin_until(until);
-            // A read without concurrent reads queries the replica directly, because batching would only add two task switches.
+            // A read without concurrent reads queries the replica directly, because batching would only add
+            // two task switches.
             if call.is_alone() || helper.take().is_none_or(|begun| begun.send(call.number()).is_err()) {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
@@ -104,8 +107,9 @@ impl Drop for Group {
     }
 }
 
-/// The queue of reads that are not yet in a `Group`. When the tokio runtime shuts down and drops the queue, it completes only these reads.
-/// A `Group` completes its own reads. Completing one of those twice could answer a later read that reuses the same number in `calls`.
+/// The queue of reads that are not yet in a `Group`. When the tokio runtime shuts down and drops the queue,
+/// it completes only these reads. A `Group` completes its own reads. Completing one of those twice could
+/// answer a later read that reuses the same number in `calls`.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<QueryOutcome>>,
@@ -117,7 +121,8 @@ impl Drop for Begun {
         let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
         let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
         let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
-        // This busy wait is short. The channel is closed, so only a send that is already in progress can keep `drain` pending.
+        // This busy wait is short. The channel is closed, so only a send that is already in progress can keep
+        // `drain` pending.
         while drain.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             std::thread::yield_now();
         }
@@ -139,10 +144,11 @@ impl Begun {
                 group.numbers.push(number);
             }
             let runtime = runtime.clone();
-            // If the replica refuses the query, it drops `group`. Each read of the group then sends its own query.
+            // If the replica refuses the query, it drops `group`. Each read of the group then sends its own
+            // query.
             let _ = replica.when_current(timeout, move |answer| {
-                // Complete the reads in a task, because waking the callers from inside the tokio runtime is much cheaper than from this
-                // thread.
+                // Complete the reads in a task, because waking the callers from inside the tokio runtime is
+                // much cheaper than from this thread.
                 runtime.spawn(group.end_in_portions(answer));
             });
         }

@@ -20,7 +20,8 @@ pub(super) fn wall_time() -> Time {
     Time::reaching(SystemTime::now())
 }
 
-/// Decodes a command, or panics. All replicas have to apply the same commands, so a replica must stop if it cannot read a command.
+/// Decodes a command, or panics. All replicas have to apply the same commands, so a replica must stop if it
+/// cannot read a command.
 pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
     C::decode(command).unwrap_or_else(|error| unreadable(&C::locate_error(command, error)))
 }
@@ -62,8 +63,8 @@ pub(super) fn too_large() -> io::Error {
     io::Error::other("it is too large")
 }
 
-/// Encodes a request of at most `limit` bytes. Fails if the command cannot be decoded back, because such a command would stop every
-/// replica.
+/// Encodes a request of at most `limit` bytes. Fails if the command cannot be decoded back, because such a
+/// command would stop every replica.
 pub(super) fn encode<C: Codec>(
     kind: Kind,
     time: Option<Time>,
@@ -71,8 +72,8 @@ pub(super) fn encode<C: Codec>(
     limit: u64,
     wants_seal: bool,
 ) -> io::Result<Bytes> {
-    // Take the buffer out of `SPACE`, because the user's codec may panic or submit another command. Use `try_with`, because a destructor
-    // may submit a command after `SPACE` has been destroyed.
+    // Take the buffer out of `SPACE`, because the user's codec may panic or submit another command. Use
+    // `try_with`, because a destructor may submit a command after `SPACE` has been destroyed.
     let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
     if space.capacity() < PIECE / 64 {
         space = BytesMut::with_capacity(PIECE);

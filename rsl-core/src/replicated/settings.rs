@@ -38,7 +38,8 @@ pub enum SettingsError {
     /// This member's id is not among the members.
     #[error("member {0} is not among the members")]
     NotAMember(MemberId),
-    /// A setting that is given by name is missing, unknown or invalid. The message names the setting as the caller spelled it.
+    /// A setting that is given by name is missing, unknown or invalid. The message names the setting as the
+    /// caller spelled it.
     #[error("{0}")]
     Named(String),
 }
@@ -59,7 +60,8 @@ pub enum StartFailure {
 }
 
 impl Member {
-    /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`. Commas, semicolons, spaces or line ends separate them.
+    /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`. Commas, semicolons, spaces or line
+    /// ends separate them.
     ///
     /// # Errors
     /// The error names the entry that is wrong.
@@ -72,11 +74,13 @@ impl Member {
         crate::settings::forms::member_entries(text, |_| false).iter().map(|entry| member(entry)).collect()
     }
 
-    /// Creates a member with an id of your choice, and an address `HOST:PORT` where the other members reach it. Its learn port is `PORT` +
-    /// 1, unless you write `HOST:PORT:LEARNPORT`. Every member needs its own id and ports. Write an IPv6 address in brackets.
+    /// Creates a member with an id of your choice, and an address `HOST:PORT` where the other members reach
+    /// it. Its learn port is `PORT` + 1, unless you write `HOST:PORT:LEARNPORT`. Every member needs its own
+    /// id and ports. Write an IPv6 address in brackets.
     ///
-    /// If `HOST` is an IP address, the replica listens on that address. For `localhost` it listens on loopback, and for any other host name
-    /// on all IPv4 addresses. The setting `listen` overrides all three cases.
+    /// If `HOST` is an IP address, the replica listens on that address. For `localhost` it listens on
+    /// loopback, and for any other host name on all IPv4 addresses. The setting `listen` overrides all three
+    /// cases.
     ///
     /// # Errors
     /// When the id or the address is invalid.
@@ -92,16 +96,19 @@ impl Member {
         Ok(Member { node, client: String::new() })
     }
 
-    /// Sets where clients reach the member, for instance a URL. While the member leads, the other members refer clients to this address.
+    /// Sets where clients reach the member, for instance a URL. While the member leads, the other members
+    /// refer clients to this address.
     ///
-    /// A member announces the client address that it was started with. From then on, that address overrides the one in the list of members.
+    /// A member announces the client address that it was started with. From then on, that address overrides
+    /// the one in the list of members.
     #[must_use]
     pub fn with_client_address(mut self, address: impl Into<String>) -> Member {
         self.client = address.into().replace(['\n', '\r'], " ");
         self
     }
 
-    /// Makes the member non-voting: it applies everything and serves reads, but counts for no majority and never leads.
+    /// Makes the member non-voting: it applies everything and serves reads, but counts for no majority and
+    /// never leads.
     #[must_use]
     pub fn non_voting(self) -> Member {
         Member { node: self.node.voting(false), ..self }
@@ -126,15 +133,16 @@ impl Member {
     }
 }
 
-/// Builds a `MemberSet`. The client addresses are stored in the configuration cookie, because every protocol version carries that cookie.
-/// Each line of the cookie has the form `ID ADDRESS`.
+/// Builds a `MemberSet`. The client addresses are stored in the configuration cookie, because every protocol
+/// version carries that cookie. Each line of the cookie has the form `ID ADDRESS`.
 pub(super) fn member_set(members: &[Member]) -> MemberSet {
     let lines = members.iter().filter(|member| !member.client.is_empty());
     let cookie: String = lines.map(|member| format!("{} {}\n", member.node.id, member.client)).collect();
     MemberSet { nodes: members.iter().map(|member| member.node.clone()).collect(), cookie: cookie.into() }
 }
 
-/// The members of a set, with their client addresses. The set may come from [`member_set`] or from another program.
+/// The members of a set, with their client addresses. The set may come from [`member_set`] or from another
+/// program.
 pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
     let cookie = String::from_utf8_lossy(&set.cookie);
     let client = |node: &Node| {
@@ -145,16 +153,17 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
     set.nodes.iter().map(|node| Member { node: node.clone(), client: client(node) }).collect()
 }
 
-/// The settings of one replica. The defaults are those of [`ConfigBuilder::for_new_service`] and [`Setup::for_new_service`]. In addition, a
-/// leader [keeps its state](Setup::step_down_in_place) when it steps down.
+/// The settings of one replica. The defaults are those of [`ConfigBuilder::for_new_service`] and
+/// [`Setup::for_new_service`]. In addition, a leader [keeps its state](Setup::step_down_in_place) when it
+/// steps down.
 #[derive(Clone)]
 pub struct Settings {
     pub(super) config: ConfigBuilder,
     own: Member,
     members: Option<Vec<Member>>,
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
-    /// Whether the replica is started on the library's own async runtime. That runtime is always running, so tasks spawned on it cannot
-    /// stall.
+    /// Whether the replica is started on the library's own async runtime. That runtime is always running, so
+    /// tasks spawned on it cannot stall.
     pub(super) has_own_runtime: bool,
 }
 
@@ -168,8 +177,9 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Creates the settings for member `id` of a set with the given founders. `directory` holds the member's files. Give every founder the
-    /// same list. Once the directory holds a stored list of members, the given list is ignored.
+    /// Creates the settings for member `id` of a set with the given founders. `directory` holds the member's
+    /// files. Give every founder the same list. Once the directory holds a stored list of members, the given
+    /// list is ignored.
     ///
     /// # Errors
     /// When the id is invalid or not in the list.
@@ -184,9 +194,9 @@ impl Settings {
         Ok(Settings { members: Some(members.to_vec()), ..Settings::joining(directory, own.clone()) })
     }
 
-    /// Settings by name, as in C++ and C#: `directory`, `id`, and either `members` to found a set or `address` to join one. All names of
-    /// docs/SETTINGS.md are accepted, and environment variables override those settings. The founders wait for each other, unless a setting
-    /// says otherwise.
+    /// Settings by name, as in C++ and C#: `directory`, `id`, and either `members` to found a set or
+    /// `address` to join one. All names of docs/SETTINGS.md are accepted, and environment variables override
+    /// those settings. The founders wait for each other, unless a setting says otherwise.
     ///
     /// ```
     /// # use rsl_core::replicated::Settings;
@@ -202,7 +212,8 @@ impl Settings {
         Named::new(pairs).and_then(|named| named.settings()).map_err(SettingsError::Named)
     }
 
-    /// Settings for a replica that waits until the leader adds it with [`add_member`](super::Replicated::add_member).
+    /// Settings for a replica that waits until the leader adds it with
+    /// [`add_member`](super::Replicated::add_member).
     pub fn joining(directory: impl Into<PathBuf>, own: Member) -> Settings {
         Settings {
             config: ConfigBuilder::for_new_service(directory),
@@ -213,8 +224,8 @@ impl Settings {
         }
     }
 
-    /// Makes a new set wait until all its founders are running. Without this wait, the set could be created twice: a founder that has lost
-    /// its disk could form a majority with a founder that has never run.
+    /// Makes a new set wait until all its founders are running. Without this wait, the set could be created
+    /// twice: a founder that has lost its disk could form a majority with a founder that has never run.
     #[must_use]
     pub fn wait_for_all_founders(self) -> Settings {
         self.setup(|setup| setup.wait_for_all_founders(true))
@@ -223,7 +234,8 @@ impl Settings {
     /// Changes parameters of the replica.
     #[must_use]
     pub fn config(mut self, change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Settings {
-        // Preserve these settings. `change` may return a fresh builder, and `ConfigBuilder` has no methods to set them again.
+        // Preserve these settings. `change` may return a fresh builder, and `ConfigBuilder` has no methods to
+        // set them again.
         let Config { read_timeout, stream_memory, key_memory, stop_host, .. } = self.config.0;
         self.config = change(self.config);
         let config = &mut self.config.0;
@@ -234,7 +246,8 @@ impl Settings {
         self
     }
 
-    /// Changes options of the replica, such as TLS. If this method is called several times, the changes are applied in order.
+    /// Changes options of the replica, such as TLS. If this method is called several times, the changes are
+    /// applied in order.
     #[must_use]
     pub fn setup(mut self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
         let before = self.adjust;
@@ -242,30 +255,33 @@ impl Settings {
         self
     }
 
-    /// Sets the total timeout of a read. It covers the wait for a majority, and the wait for this member to catch up or to restart in
-    /// place. Default 30 s.
+    /// Sets the total timeout of a read. It covers the wait for a majority, and the wait for this member to
+    /// catch up or to restart in place. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
         self.config.0.read_timeout = timeout;
         self
     }
 
-    /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_idempotent). The limit applies to the writes that this
-    /// member submits. It allows one key per 256 bytes, and reserves half of the memory for stored answers. Default 512 MiB.
+    /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_idempotent). The limit
+    /// applies to the writes that this member submits. It allows one key per 256 bytes, and reserves half of
+    /// the memory for stored answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {
         self.config.0.key_memory = ByteSize::bytes(bytes);
         self
     }
 
-    /// Sets whether the process exits with code 1 when the member stops by itself, so that a service manager can restart the process.
+    /// Sets whether the process exits with code 1 when the member stops by itself, so that a service manager
+    /// can restart the process.
     #[must_use]
     pub const fn stop_host(mut self, stops: bool) -> Settings {
         self.config.0.stop_host = stops;
         self
     }
 
-    /// Sets how many bytes of the newest commands and answers are kept for [`stream`](super::Replicated::stream). Default 8 MiB.
+    /// Sets how many bytes of the newest commands and answers are kept for
+    /// [`stream`](super::Replicated::stream). Default 8 MiB.
     #[must_use]
     pub const fn stream_memory(mut self, bytes: usize) -> Settings {
         self.config.0.stream_memory = ByteSize::bytes(bytes as u64);

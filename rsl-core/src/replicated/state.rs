@@ -8,11 +8,12 @@ use std::time::{Duration, Instant, SystemTime};
 use super::{Application, Batch, Codec, Snapshot, StateDigest};
 use crate::node::replicated::{self as untyped, Store, Time, Traits};
 
-/// If dropping a state takes this long, it has freed enough memory to be worth trimming the heap. The time stands in for the size of the
-/// state, which is unknown.
+/// If dropping a state takes this long, it has freed enough memory to be worth trimming the heap. The time
+/// stands in for the size of the state, which is unknown.
 const LARGE_STATE_DROP: Duration = Duration::from_millis(5);
 
-/// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk). Do not implement it.
+/// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk).
+/// Do not implement it.
 pub trait Replicable: Send + Sync + 'static {
     /// The type of the commands that change the state.
     type Command: Codec;

@@ -11,8 +11,8 @@ use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
 
-/// The number of commands that a stream decodes at once. The C ABI creates a new stream each time it fetches some commands, so decoding a
-/// whole long batch would waste work.
+/// The number of commands that a stream decodes at once. The C ABI creates a new stream each time it fetches
+/// some commands, so decoding a whole long batch would waste work.
 const DECODED_AHEAD: usize = 128;
 
 /// A command that was applied.
@@ -21,7 +21,8 @@ const DECODED_AHEAD: usize = 128;
 pub struct Applied<Command> {
     /// The position of the command in the log.
     pub position: Position,
-    /// The time of the command's batch. It advances with each command only for an application that keeps time.
+    /// The time of the command's batch. It advances with each command only for an application that keeps
+    /// time.
     pub time: SystemTime,
     /// The command. `None` for an entry that only advanced the time, because the application's alarm was due.
     pub command: Option<Command>,
@@ -40,8 +41,9 @@ pub enum StreamError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
-    /// This member has not been up to date for the length of the [read timeout](super::Settings::read_timeout): it is cut off or removed,
-    /// or the set has no majority. Call again, or continue at another member.
+    /// This member has not been up to date for the length of the [read
+    /// timeout](super::Settings::read_timeout): it is cut off or removed, or the set has no majority. Call
+    /// again, or continue at another member.
     #[error("this member has not been up to date for the time of a read: continue at another member")]
     TimedOut,
 }
@@ -50,10 +52,11 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// The position of the next command to decode. Commands that are decoded but not yet returned are buffered in `ready`.
+    /// The position of the next command to decode. Commands that are decoded but not yet returned are
+    /// buffered in `ready`.
     next: Position,
-    /// The hash of a set's identity, if the stream's starting position contained one. It is cleared once it is known to match this member's
-    /// set.
+    /// The hash of a set's identity, if the stream's starting position contained one. It is cleared once it
+    /// is known to match this member's set.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
     taken: Option<Arc<AppliedDecree>>,
@@ -75,15 +78,16 @@ impl<A: Replicable> Stream<A> {
             return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
         }
         self.history = None;
-        // Wait at least once before reporting a timeout. Otherwise a caller that retries would get the next timeout immediately.
+        // Wait at least once before reporting a timeout. Otherwise a caller that retries would get the next
+        // timeout immediately.
         let mut has_waited = false;
         loop {
             if let Some(applied) = self.ready.pop_front() {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            // Prefer the log entry that the stream already holds. The member may have evicted that entry from its buffer of recent
-            // commands.
+            // Prefer the log entry that the stream already holds. The member may have evicted that entry from
+            // its buffer of recent commands.
             let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
                 Some(decree) => Ok(Some(Arc::clone(decree))),
                 None => self.replicated.0.machine.core.recent().find(self.next),
@@ -108,28 +112,30 @@ impl<A: Replicable> Stream<A> {
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
         if self.replicated.0.replica.shared().progress.is_refuted() {
-            // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber read the state again once the
-            // member is repaired.
+            // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber
+            // read the state again once the member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
         let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
-    /// Returns the position at which a new stream can resume this stream. The position also advances past empty decrees, so that it does
-    /// not become too old while the set is idle.
+    /// Returns the position at which a new stream can resume this stream. The position also advances past
+    /// empty decrees, so that it does not become too old while the set is idle.
     #[must_use]
     pub fn position(&self) -> Position {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
-    /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a subscription.
+    /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a
+    /// subscription.
     pub(super) fn named_position(&self) -> Position {
         let at = self.position();
         match (self.history, self.replicated.history()) {
             (Some(given), _) => given.name(at),
-            // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's identity: it would repeat the whole
-            // batch. So encode the identity only at the start of a batch, or if no member runs an earlier release.
+            // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's
+            // identity: it would repeat the whole batch. So encode the identity only at the start of a batch,
+            // or if no member runs an earlier release.
             (None, Some(own))
                 if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
             {
@@ -155,9 +161,9 @@ impl<A: Replicable> Stream<A> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Returns a stream of the applied commands, starting at `from`. It works at any member. To resume a stream, pass the
-    /// [`next`](Position::next) of the last position received. A member keeps only [its newest commands](super::Settings::stream_memory),
-    /// and none from before it loaded its state.
+    /// Returns a stream of the applied commands, starting at `from`. It works at any member. To resume a
+    /// stream, pass the [`next`](Position::next) of the last position received. A member keeps only [its
+    /// newest commands](super::Settings::stream_memory), and none from before it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
         let (next, history) = History::split(from);

@@ -1,5 +1,5 @@
-//! Encodes a command as a request for the replica. This first waits until the set runs the version that the command needs, and until this
-//! member knows the time of the set.
+//! Encodes a command as a request for the replica. This first waits until the set runs the version that the
+//! command needs, and until this member knows the time of the set.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -13,14 +13,15 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, TooEarly};
 use crate::replica::Refused;
 
-/// How long a write at the leader waits until the set's version or time is known. A new leader needs a round of messages to learn either.
+/// How long a write at the leader waits until the set's version or time is known. A new leader needs a round
+/// of messages to learn either.
 const AT_LEADER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 impl<A: Replicable> Replicated<A> {
-    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds the reservation until the
-    /// write ends.
+    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds
+    /// the reservation until the write ends.
     pub(super) fn share<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,
@@ -31,7 +32,8 @@ impl<A: Replicable> Replicated<A> {
         })
     }
 
-    /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to wait.
+    /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to
+    /// wait.
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.0.machine.core;
         let needs = A::version_for(command);
@@ -49,8 +51,8 @@ impl<A: Replicable> Replicated<A> {
             .map_err(WriteError::Invalid)
     }
 
-    /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the deadline `until`. Without a
-    /// deadline, the call waits only while this member is the leader.
+    /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
+    /// deadline `until`. Without a deadline, the call waits only while this member is the leader.
     pub(super) async fn request(
         &self,
         kind: Kind,
@@ -59,7 +61,8 @@ impl<A: Replicable> Replicated<A> {
     ) -> Result<Bytes, WriteError> {
         match self.try_request(kind, command)? {
             Ok(request) => Ok(request),
-            // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes processor cache.
+            // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes
+            // processor cache.
             Err(_) => Box::pin(self.await_request(kind, command, until)).await,
         }
     }

@@ -1,5 +1,5 @@
-//! A subscription is a stream of commands and their answers. Whenever the next command is no longer available, it yields the current state
-//! instead.
+//! A subscription is a stream of commands and their answers. Whenever the next command is no longer
+//! available, it yields the current state instead.
 
 use std::fmt;
 
@@ -11,8 +11,8 @@ use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream,
 pub enum Update<State, Command, Answer> {
     /// The result of reading the current state. It supersedes all earlier updates.
     State(State),
-    /// The next applied command and its answer. The answer is `None` if it cannot be encoded. For a log entry that only advances the time,
-    /// both the command and the answer are `None`.
+    /// The next applied command and its answer. The answer is `None` if it cannot be encoded. For a log entry
+    /// that only advances the time, both the command and the answer are `None`.
     Applied(Applied<Command>, Option<Answer>),
 }
 
@@ -34,8 +34,8 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     ///
     /// # Errors
     /// [`ReadError::TimedOut`] when this member has not been up to date for the length of the [read
-    /// timeout](super::Settings::read_timeout). In that case, call again or continue at another member. The call also fails when the
-    /// replica has ended.
+    /// timeout](super::Settings::read_timeout). In that case, call again or continue at another member. The
+    /// call also fails when the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
         if let Some(from) = self.stream.as_ref().map(Stream::position)
             && !self.member.has_reached(from).await?
@@ -57,8 +57,9 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
         Ok(Update::State(state))
     }
 
-    /// The position from which this subscription can be resumed at any member. `None` if the next update is the state. Do not modify the
-    /// position's decree or index, because the index also encodes the identity of the set.
+    /// The position from which this subscription can be resumed at any member. `None` if the next update is
+    /// the state. Do not modify the position's decree or index, because the index also encodes the identity
+    /// of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.stream.as_ref().map(Stream::named_position)
@@ -66,9 +67,10 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Subscribes to the state. The subscription first yields the result of `read`, and then each later command with its answer. To resume
-    /// an earlier subscription, pass its position as `from`. The state is read again whenever this member no longer has the next command,
-    /// or if `from` predates a recovery or a restore.
+    /// Subscribes to the state. The subscription first yields the result of `read`, and then each later
+    /// command with its answer. To resume an earlier subscription, pass its position as `from`. The state is
+    /// read again whenever this member no longer has the next command, or if `from` predates a recovery or a
+    /// restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,
@@ -77,8 +79,8 @@ impl<A: Replicable> Replicated<A> {
         Subscription { member: self.clone(), read, stream: from.map(|from| self.stream(from)) }
     }
 
-    /// Whether the set has applied all decrees before this position. If this member has not applied them, it makes a consistent read and
-    /// checks again.
+    /// Whether the set has applied all decrees before this position. If this member has not applied them, it
+    /// makes a consistent read and checks again.
     pub(super) async fn has_reached(&self, position: Position) -> Result<bool, ReadError> {
         let position = History::split(position).0;
         let is_reached = || position.decree <= self.0.replica.current_sequence_number().next();

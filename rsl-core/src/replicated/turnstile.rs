@@ -1,8 +1,8 @@
 //! Lets reads wait for a long transaction without blocking their thread.
 //!
-//! An async read must not block on the state's lock, so it is woken when the lock is released. A busy execution thread would take the lock
-//! again before the read runs. To prevent starvation, that thread waits briefly for the reads that it has woken. A read that is never
-//! polled causes only one such wait.
+//! An async read must not block on the state's lock, so it is woken when the lock is released. A busy
+//! execution thread would take the lock again before the read runs. To prevent starvation, that thread waits
+//! briefly for the reads that it has woken. A read that is never polled causes only one such wait.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use tokio::sync::oneshot;
 
 /// The maximum time that the execution thread waits for the woken reads to finish.
 const OPEN: Duration = Duration::from_millis(50);
-/// The maximum time that a read blocks its thread on the state's lock. A typical batch finishes within this time, and a short block is
-/// cheaper than an async wake-up.
+/// The maximum time that a read blocks its thread on the state's lock. A typical batch finishes within this
+/// time, and a short block is cheaper than an async wake-up.
 const SHORT: Duration = Duration::from_millis(1);
 
-/// A guard that a read holds after it has been woken. The execution thread waits until all these guards are dropped, but no longer than the
-/// duration `OPEN`.
+/// A guard that a read holds after it has been woken. The execution thread waits until all these guards are
+/// dropped, but no longer than the duration `OPEN`.
 pub(super) type Ticket = mpsc::Sender<()>;
 
 #[derive(Debug, Default)]
@@ -27,20 +27,22 @@ pub(super) struct Turnstile(Mutex<Vec<oneshot::Sender<Ticket>>>);
 pub(super) struct Closed<'a>(&'a Turnstile);
 
 impl Turnstile {
-    /// How long a read may block its thread. Zero if other reads are already queued, because that indicates a long batch.
+    /// How long a read may block its thread. Zero if other reads are already queued, because that indicates a
+    /// long batch.
     pub(super) fn patience(&self) -> Duration {
         if self.0.lock().is_empty() { SHORT } else { Duration::ZERO }
     }
 
-    /// Queues a read to be woken when the state's lock is released. The caller must retry the lock before it waits, because the lock may
-    /// have been released just before this call.
+    /// Queues a read to be woken when the state's lock is released. The caller must retry the lock before it
+    /// waits, because the lock may have been released just before this call.
     pub(super) fn queue(&self) -> oneshot::Receiver<Ticket> {
         let (sender, ticket) = oneshot::channel();
         self.0.lock().push(sender);
         ticket
     }
 
-    /// Returns a guard that wakes the waiting reads when it is dropped. Hold the guard whenever the state is locked for a change.
+    /// Returns a guard that wakes the waiting reads when it is dropped. Hold the guard whenever the state is
+    /// locked for a change.
     pub(super) const fn close(&self) -> Closed<'_> {
         Closed(self)
     }

@@ -1,5 +1,5 @@
-//! Forwards a member's progress to separate `watch` channels, which the user's program reads. They are separate because `borrow()` locks a
-//! channel, and the member must never wait for that lock.
+//! Forwards a member's progress to separate `watch` channels, which the user's program reads. They are
+//! separate because `borrow()` locks a channel, and the member must never wait for that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,8 @@ use super::Progress;
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The channels of new watchers. They wait here until the thread that sends progress updates picks them up.
+    /// The channels of new watchers. They wait here until the thread that sends progress updates picks them
+    /// up.
     added: Mutex<Vec<watch::Sender<Progress>>>,
     is_watched: AtomicBool,
     is_closed: AtomicBool,
@@ -39,8 +40,8 @@ impl Watchers {
         };
         let (sender, receiver) = watch::channel(*source.borrow());
         let mut added = self.shared.added.lock();
-        // Remove closed channels before the list grows. The thread that sends updates to the channels normally does this, but a receiver
-        // can block that thread for a long time.
+        // Remove closed channels before the list grows. The thread that sends updates to the channels
+        // normally does this, but a receiver can block that thread for a long time.
         if added.len() == added.capacity() {
             added.retain(|sender| !sender.is_closed());
         }
@@ -50,7 +51,8 @@ impl Watchers {
         receiver
     }
 
-    /// Wakes the thread that forwards the member's progress to the watchers, because the progress has changed.
+    /// Wakes the thread that forwards the member's progress to the watchers, because the progress has
+    /// changed.
     pub(super) fn wake(&self) {
         if self.shared.is_watched.load(Ordering::SeqCst) {
             for thread in self.thread.get().into_iter().flatten() {

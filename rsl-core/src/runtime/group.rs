@@ -66,7 +66,8 @@ impl ThreadGroup {
             name,
             priority,
             Box::new(move || {
-                // The closure owns this guard, so the group stops counting the thread after `body` ends, or if the thread never runs.
+                // The closure owns this guard, so the group stops counting the thread after `body` ends, or
+                // if the thread never runs.
                 let _membership = membership;
                 if let Err(text) = catch_panic(&name_in_report, body) {
                     panicked(text);
@@ -75,7 +76,8 @@ impl ThreadGroup {
         )
     }
 
-    /// Creates a task that counts as a thread of the group until it has ended. `body` returns whether the task has ended.
+    /// Creates a task that counts as a thread of the group until it has ended. `body` returns whether the
+    /// task has ended.
     pub(crate) fn task(
         &self,
         workers: &Arc<Workers>,

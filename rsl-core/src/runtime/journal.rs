@@ -41,8 +41,8 @@ pub(crate) struct OpenJournal {
     /// The journal's files, or `None` after a failure. The lock is held during a commit.
     files: Mutex<Option<JournalFiles>>,
     has_failed: AtomicBool,
-    /// The worker pool and the task that commit a shared journal. This is `None` for the journal of a single replica, where the thread that
-    /// writes the log also commits.
+    /// The worker pool and the task that commit a shared journal. This is `None` for the journal of a single
+    /// replica, where the thread that writes the log also commits.
     writer: Option<(Arc<Workers>, Arc<Task>)>,
     /// The workers that sync log files when a journal file is full, so that the journal file can be reused.
     releasers: Arc<Workers>,
@@ -59,7 +59,8 @@ struct Queue {
 
 struct JournalFiles {
     journal: Journal,
-    /// The channel that returns the previous journal file for reuse. The file arrives once all logs with records in it are synced.
+    /// The channel that returns the previous journal file for reuse. The file arrives once all logs with
+    /// records in it are synced.
     releasing: Option<Receiver<SpareJournal>>,
 }
 
@@ -119,8 +120,8 @@ impl OpenJournal {
         self.queue.lock().members.insert(key, member);
     }
 
-    /// Makes the pending records of a log durable. A shared journal does this asynchronously. An unshared journal does it before this call
-    /// returns.
+    /// Makes the pending records of a log durable. A shared journal does this asynchronously. An unshared
+    /// journal does it before this call returns.
     pub(crate) fn submit(&self, key: JournalKey, member: Arc<dyn Journaled>) {
         self.queue.lock().waiting.push((key, member));
         self.commit();
@@ -142,8 +143,8 @@ impl OpenJournal {
         }
     }
 
-    /// Persists the list of cleanly stopped replicas, so that they can restart without the journal. The work runs on the journal's own
-    /// thread, because the caller may be in the middle of a commit.
+    /// Persists the list of cleanly stopped replicas, so that they can restart without the journal. The work
+    /// runs on the journal's own thread, because the caller may be in the middle of a commit.
     pub(super) fn close(self: Arc<Self>) {
         let Some((workers, _)) = self.writer.clone() else { return };
         if let Err(error) = workers.run(Box::new(move || while self.commit_round() {})) {
@@ -151,7 +152,8 @@ impl OpenJournal {
         }
     }
 
-    /// Commits the waiting records, and tells their logs the result. Returns whether there was anything to commit.
+    /// Commits the waiting records, and tells their logs the result. Returns whether there was anything to
+    /// commit.
     fn commit_round(&self) -> bool {
         let mut files = self.files.lock();
         let mut queue = self.queue.lock();
@@ -172,8 +174,8 @@ impl OpenJournal {
             }
             self.has_failed.store(true, Ordering::SeqCst);
         }
-        // Drop the reference to each log right after telling that log the result of the commit. The reference keeps the log's directory
-        // locked, which would block an immediate restart of the log's replica.
+        // Drop the reference to each log right after telling that log the result of the commit. The reference
+        // keeps the log's directory locked, which would block an immediate restart of the log's replica.
         wake_together(|| {
             for (_, member) in waiting {
                 member.committed(committed.as_ref().copied());
@@ -206,8 +208,9 @@ impl OpenJournal {
             files.journal.leave(key);
         }
         files.journal.commit()?;
-        // Rotate the journal file while the write still counts as in progress. Rotation may block the thread that runs the replica's event
-        // loop, and a standby thread takes over a blocked loop only during a write.
+        // Rotate the journal file while the write still counts as in progress. Rotation may block the thread
+        // that runs the replica's event loop, and a standby thread takes over a blocked loop only during a
+        // write.
         if !self.is_shared() {
             self.rotate(files);
         }

@@ -58,15 +58,17 @@ impl<T: Send + 'static> LogThread<T> {
         let theirs = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
             run(&lines, &theirs, write);
-            // Increment the count of written lines once more, to signal that `run` has returned and has dropped the `write` closure.
-            // Dropping the closure may block, so `join` waits for this signal with a timeout.
+            // Increment the count of written lines once more, to signal that `run` has returned and has
+            // dropped the `write` closure. Dropping the closure may block, so `join` waits for this signal
+            // with a timeout.
             *theirs.written.lock() += 1;
             theirs.changed.notify_all();
         })?;
         Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress, thread })
     }
 
-    /// Queues a line and waits until it is written, for at most `patience`. Does not wait if an earlier write is already stuck.
+    /// Queues a line and waits until it is written, for at most `patience`. Does not wait if an earlier write
+    /// is already stuck.
     pub fn write(&self, line: T, patience: Duration) {
         let number = {
             let mut queue = self.queue.lock();
@@ -89,7 +91,8 @@ impl<T: Send + 'static> LogThread<T> {
         self.progress.wait(sent, patience);
     }
 
-    /// Writes the queued lines and joins the thread. If that takes longer than `patience`, the thread ends by itself later.
+    /// Writes the queued lines and joins the thread. If that takes longer than `patience`, the thread ends by
+    /// itself later.
     pub fn join(self, patience: Duration) {
         let Queue { sender, sent, .. } = self.queue.into_inner();
         drop(sender);
@@ -101,7 +104,8 @@ impl<T: Send + 'static> LogThread<T> {
 }
 
 impl Progress {
-    /// Waits until `number` lines have been written in total, for at most `patience`. Returns false on a timeout.
+    /// Waits until `number` lines have been written in total, for at most `patience`. Returns false on a
+    /// timeout.
     fn wait(&self, number: u64, patience: Duration) -> bool {
         let mut written = self.written.lock();
         let is_late =

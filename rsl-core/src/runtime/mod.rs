@@ -1,6 +1,8 @@
-//! What replicas share: event loops, worker threads, journals, trunks, and the list of replicas that the metrics report.
+//! What replicas share: event loops, worker threads, journals, trunks, and the list of replicas that the
+//! metrics report.
 //!
-//! A replica uses [`Runtime::process`] unless [`Setup::runtime`](crate::replica::Setup::runtime) names another one.
+//! A replica uses [`Runtime::process`] unless [`Setup::runtime`](crate::replica::Setup::runtime) names
+//! another one.
 
 mod group;
 mod journal;
@@ -29,8 +31,10 @@ use crate::storage::{Disk, LockError, OsDisk};
 use crate::threads::event_loop::EventLoops;
 use crate::threads::{Threads, Workers};
 
-/// Whether the replicas of a runtime share their threads. A single replica is fastest with its own threads, and many replicas are fastest
-/// with shared threads. [`Setup::shared_threads`](crate::replica::Setup::shared_threads) overrides this choice for an individual replica.
+/// Whether the replicas of a runtime share their threads. A single replica is fastest with its own threads,
+/// and many replicas are fastest with shared threads.
+/// [`Setup::shared_threads`](crate::replica::Setup::shared_threads) overrides this choice for an individual
+/// replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sharing {
@@ -43,8 +47,9 @@ pub enum Sharing {
     None,
 }
 
-/// Owns everything that replicas share. Two runtimes share nothing but the limits of the process. Clones are cheap and refer to
-/// the same runtime. Its threads start when they are needed, and end when the last clone and the last replica are dropped.
+/// Owns everything that replicas share. Two runtimes share nothing but the limits of the process. Clones are
+/// cheap and refer to the same runtime. Its threads start when they are needed, and end when the last clone
+/// and the last replica are dropped.
 #[derive(Clone)]
 pub struct Runtime(pub(crate) Arc<SharedResources>);
 
@@ -68,7 +73,8 @@ pub(crate) struct SharedResources {
     /// The trunks of the runtime. `None` if the operating system provides no random numbers.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) replicas: Replicas,
-    /// The default disk of all replicas of this runtime. Replicas can share a journal only if they use the same disk object.
+    /// The default disk of all replicas of this runtime. Replicas can share a journal only if they use the
+    /// same disk object.
     pub(crate) disk: Arc<dyn Disk>,
 }
 
@@ -109,11 +115,12 @@ impl Runtime {
         PROCESS.clone()
     }
 
-    /// Unloads all replicas of the runtime, ends its threads and releases its journals. No replica starts on it afterwards.
+    /// Unloads all replicas of the runtime, ends its threads and releases its journals. No replica starts on
+    /// it afterwards.
     ///
     /// # Errors
-    /// When something is still running after `timeout`, for example because a callback or a disk hangs. The error lists what is running.
-    /// The call may be repeated.
+    /// When something is still running after `timeout`, for example because a callback or a disk hangs. The
+    /// error lists what is running. The call may be repeated.
     pub fn close(&self, timeout: Duration) -> Result<(), Vec<String>> {
         let parts = &self.0;
         parts.is_closed.store(true, Ordering::SeqCst);
@@ -129,14 +136,16 @@ impl Runtime {
         })
     }
 
-    /// Returns a guard that counts a replica as starting until the guard is dropped. Returns `None` if the runtime is closed.
+    /// Returns a guard that counts a replica as starting until the guard is dropped. Returns `None` if the
+    /// runtime is closed.
     pub(crate) fn admit(&self) -> Option<Counted> {
         let (counted, _) = Counted::new(self, |parts| &parts.starting);
         (!self.0.is_closed.load(Ordering::SeqCst)).then_some(counted)
     }
 
-    /// Decides whether a replica gets dedicated threads. Returns a guard that counts the replica if so, and `None` if it must share
-    /// threads. `wants` overrides the runtime's policy, and `Some(true)` means sharing.
+    /// Decides whether a replica gets dedicated threads. Returns a guard that counts the replica if so, and
+    /// `None` if it must share threads. `wants` overrides the runtime's policy, and `Some(true)` means
+    /// sharing.
     pub(crate) fn own_threads(&self, wants: Option<bool>) -> Option<Counted> {
         let (counted, others) = Counted::new(self, |parts| &parts.with_own_threads);
         let shares = wants.unwrap_or(match self.0.sharing {
@@ -144,11 +153,13 @@ impl Runtime {
             Sharing::All => true,
             Sharing::None => false,
         });
-        // On a 32-bit system, every replica gets dedicated threads, because shared event loops need 64-bit event tokens.
+        // On a 32-bit system, every replica gets dedicated threads, because shared event loops need 64-bit
+        // event tokens.
         (!shares || usize::BITS < u64::BITS).then_some(counted)
     }
 
-    /// The shared journal in this directory. The first call opens it, and so does the first call after the journal has failed.
+    /// The shared journal in this directory. The first call opens it, and so does the first call after the
+    /// journal has failed.
     pub(crate) fn journal(
         &self,
         disk: &Arc<dyn Disk>,
@@ -212,11 +223,12 @@ impl Drop for Counted {
     }
 }
 
-/// Ends the threads of [`Runtime::process`], and waits until none is left, so that the library can be unmapped [API-55].
-/// Call it after the last replica has ended. Later replicas start the threads again.
+/// Ends the threads of [`Runtime::process`], and waits until none is left, so that the library can be
+/// unmapped [API-55]. Call it after the last replica has ended. Later replicas start the threads again.
 ///
 /// # Errors
-/// The names of the threads that still run after `timeout`: the threads of a replica, or a thread that waits for a disk.
+/// The names of the threads that still run after `timeout`: the threads of a replica, or a thread that waits
+/// for a disk.
 pub fn end_idle_threads(timeout: Duration) -> Result<(), Vec<String>> {
     let runtime = Runtime::process();
     until_none_left(timeout, || {

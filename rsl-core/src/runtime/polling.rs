@@ -1,6 +1,7 @@
 //! Threads that poll for work instead of sleeping, so that no work has to wait for a wake-up.
 
-/// The number of processors that fit in the system's affinity mask. `core_affinity` panics if a processor number does not fit.
+/// The number of processors that fit in the system's affinity mask. `core_affinity` panics if a processor
+/// number does not fit.
 const PROCESSORS: usize = if cfg!(windows) { usize::BITS as usize } else { 1024 };
 
 /// Identifies a thread that polls for work instead of sleeping.
@@ -10,7 +11,8 @@ pub(crate) enum Poller {
     Execution,
 }
 
-/// Pins the calling thread to the entry of `processors` that belongs to `thread`. Does nothing if the list is empty.
+/// Pins the calling thread to the entry of `processors` that belongs to `thread`. Does nothing if the list is
+/// empty.
 pub(crate) fn pin(processors: &[usize], thread: Poller) {
     let Some(&id) = processors.iter().cycle().nth(thread as usize) else { return };
     if id >= PROCESSORS || !core_affinity::set_for_current(core_affinity::CoreId { id }) {

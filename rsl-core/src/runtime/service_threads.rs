@@ -1,4 +1,5 @@
-//! The threads on which a service's own code runs: their stack size, and how long a thread has been in that code.
+//! The threads on which a service's own code runs: their stack size, and how long a thread has been in that
+//! code.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::Builder;
@@ -7,7 +8,8 @@ use std::time::{Duration, Instant};
 /// The stack size in bytes. 0 leaves the choice to the standard library.
 static STACK: AtomicUsize = AtomicUsize::new(0);
 
-/// Sets the stack size of new threads that run the service's code. C++ and .NET expect a larger stack than Rust does.
+/// Sets the stack size of new threads that run the service's code. C++ and .NET expect a larger stack than
+/// Rust does.
 pub fn set_service_stack(bytes: usize) {
     STACK.store(bytes, Ordering::Relaxed);
 }

@@ -15,7 +15,8 @@ use crate::threads::{Threads, Workers};
 pub enum Priority {
     /// The priority of most threads.
     Normal = 0,
-    /// The priority of the thread that runs the callbacks in which the consensus protocol asks the application for a decision.
+    /// The priority of the thread that runs the callbacks in which the consensus protocol asks the
+    /// application for a decision.
     Highest = 3,
 }
 

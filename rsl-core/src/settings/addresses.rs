@@ -10,15 +10,16 @@ use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
 
-/// Removes the placeholder IPv4 addresses that represent IPv6 addresses, so that the members can be stored or sent. Such a placeholder is
-/// valid only in this process. `members` can contain one if the application has resolved the host names itself.
+/// Removes the placeholder IPv4 addresses that represent IPv6 addresses, so that the members can be stored or
+/// sent. Such a placeholder is valid only in this process. `members` can contain one if the application has
+/// resolved the host names itself.
 pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     for node in &mut members.nodes {
         let IpAddr::V6(address) = real_ip(node.ip) else { continue };
         node.ip = Ipv4Addr::UNSPECIFIED;
         if node.host().is_empty() {
-            // Store the IPv6 address as the host name, because the member would otherwise have no address at all. Keep the suffix that
-            // marks a non-voting member.
+            // Store the IPv6 address as the host name, because the member would otherwise have no address at
+            // all. Keep the suffix that marks a non-voting member.
             node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
         }
     }
@@ -75,13 +76,14 @@ impl Value for Admin {
 }
 
 impl Setup {
-    /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2] [WIRE-3].
+    /// The address to listen on and to bind outgoing connections to. Unspecified means all
+    /// addresses [WIRE-2] [WIRE-3].
     pub(crate) fn local_ip(&self) -> IpAddr {
         self.config.local_ip(&self.node)
     }
 
-    /// Returns the listening addresses of the packet port and the learn port. If the setting `listen` overrides the packet port, the learn
-    /// port is shifted by the same offset.
+    /// Returns the listening addresses of the packet port and the learn port. If the setting `listen`
+    /// overrides the packet port, the learn port is shifted by the same offset.
     pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
         let port = self.config.listen.map(|Listen(address)| address.port()).filter(|port| *port != 0);
         let shift = port.map_or(0, |port| port.wrapping_sub(self.node.rsl_port));
@@ -89,7 +91,8 @@ impl Setup {
         ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
     }
 
-    /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and TLS is off.
+    /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and
+    /// TLS is off.
     pub(crate) fn is_exposed(&self) -> bool {
         let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
         self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()
@@ -104,8 +107,8 @@ impl Config {
             (Some(Listen(address)), _) => address.ip(),
             _ if self.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
             (None, Ok(IpAddr::V6(ip))) if node.ip.is_unspecified() => ip.into(),
-            // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a network address
-            // on other machines.
+            // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a
+            // network address on other machines.
             _ if node.ip.is_unspecified() && host == "localhost" && !self.legacy_main_thread => {
                 Ipv4Addr::LOCALHOST.into()
             }

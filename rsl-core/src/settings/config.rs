@@ -52,7 +52,8 @@ pub enum ConfigError {
     /// The TLS settings are inconsistent, or no certificate matches them.
     #[error("the settings for TLS cannot be used: {0}")]
     Tls(String),
-    /// A setting requires special hardware, but the program has not called the function that opens that hardware.
+    /// A setting requires special hardware, but the program has not called the function that opens that
+    /// hardware.
     #[error("{setting} is set: call {function} with the setup")]
     NotApplied {
         /// The setting.
@@ -67,13 +68,15 @@ pub enum ConfigError {
 pub struct ConfigBuilder(pub(crate) Config);
 
 impl ConfigBuilder {
-    /// Returns a builder with all defaults and the given data directory, which the legacy library calls `m_workingDir`.
+    /// Returns a builder with all defaults and the given data directory, which the legacy library calls
+    /// `m_workingDir`.
     pub fn new(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         ConfigBuilder(Config::defaults(working_dir.into()))
     }
 
-    /// Returns a builder with the defaults for a new service: a failed primary is replaced within a second, and the replica never asks the
-    /// application whether to accept a message. All other parameters have their legacy defaults.
+    /// Returns a builder with the defaults for a new service: a failed primary is replaced within a second,
+    /// and the replica never asks the application whether to accept a message. All other parameters have
+    /// their legacy defaults.
     pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         let mut builder = ConfigBuilder::new(working_dir);
         builder.0.for_new_service(|setting| setting.is_parameter);
@@ -117,8 +120,8 @@ impl Config {
         packet_limit(self.max_message_size.as_bytes() / ByteSize::MIB)
     }
 
-    /// The maximum size of a log entry in bytes. It is chosen so that a `PrepareAccepted` message with such an entry fits in one packet in
-    /// every protocol version [HARD-558].
+    /// The maximum size of a log entry in bytes. It is chosen so that a `PrepareAccepted` message with such
+    /// an entry fits in one packet in every protocol version [HARD-558].
     #[must_use]
     pub const fn max_vote_len(&self) -> u64 {
         self.packet_limit() - (PACKET_HEADER_SIZE + ProtocolVersion::V6.base_size()) as u64
@@ -139,7 +142,8 @@ impl Config {
         let mut engine = self.legacy_parameters(node, version);
         engine.majority_timeout = self.majority_timeout;
         engine.steps_down_in_place = self.step_down_in_place;
-        // Keeping this many bytes of log costs nothing extra, because the retention settings keep them on disk anyway.
+        // Keeping this many bytes of log costs nothing extra, because the retention settings keep them on
+        // disk anyway.
         engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
         engine.prefers_to_lead = self.preferred_primary == Some(node.id);
         engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();
@@ -239,8 +243,8 @@ mod tests {
         assert!(!config.promote_while_catching_up && !config.use_global_accept_flag);
     }
 
-    /// Both ends of a range are allowed, and the values beyond them are not. The error names the field [API-23]
-    /// [API-24] [WIRE-113].
+    /// Both ends of a range are allowed, and the values beyond them are not. The error names the
+    /// field [API-23] [API-24] [WIRE-113].
     #[test]
     fn ranges_are_checked() {
         let ok = |builder: ConfigBuilder| builder.build().is_ok();
@@ -274,7 +278,8 @@ mod tests {
         assert_eq!(text, "max_logs is 0, allowed is 1 to 2147483647");
     }
 
-    /// Sizes are computed in 64 bits; a promise with the largest vote fits a packet [HARD-518] [HARD-2] [HARD-558].
+    /// Sizes are computed in 64 bits; a promise with the largest vote fits a
+    /// packet [HARD-518] [HARD-2] [HARD-558].
     #[test]
     fn size_limits_do_not_overflow() {
         let limits = |mib| builder().max_message_size(ByteSize::mib(mib)).build().unwrap();

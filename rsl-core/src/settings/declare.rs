@@ -20,7 +20,8 @@ macro_rules! group {
     };
 }
 
-/// Generates the `Setup` method for an option, if the option's row in the settings table declares an argument for that method.
+/// Generates the `Setup` method for an option, if the option's row in the settings table declares an argument
+/// for that method.
 macro_rules! setter {
     ($(#[$doc:meta])* $name:ident) => {};
     ($(#[$doc:meta])* $name:ident $argument:ty) => {
@@ -53,8 +54,8 @@ macro_rules! settings {
         use super::value::{Value, declared, within};
         use super::{ConfigBuilder, ConfigError, Setting, Setup};
 
-        /// The validated settings of a replica, created by [`ConfigBuilder`]. The parameters correspond to those of the legacy
-        /// `RSLConfigParam` [API-23].
+        /// The validated settings of a replica, created by [`ConfigBuilder`]. The parameters correspond to
+        /// those of the legacy `RSLConfigParam` [API-23].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Config {
             $(pub(crate) $name: $type,)*

@@ -8,8 +8,8 @@ use super::{ALL, Config, Setting, Setup};
 
 /// The environment variables that the library or the `rsl` tool reads, but that are not settings.
 const OTHERS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
-/// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_` or end in `_DIR` also count as
-/// such variables, and are not listed.
+/// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_`
+/// or end in `_DIR` also count as such variables, and are not listed.
 const OF_BUILDS: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
 
 /// Returns a warning for each environment variable that begins with `RSL_` but is unknown to the library.
@@ -18,7 +18,8 @@ pub fn unknown_variables() -> Vec<String> {
     std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
 }
 
-/// Returns a warning if `written` is the name of an unknown `RSL_` variable. The warning omits the value, which could be a password.
+/// Returns a warning if `written` is the name of an unknown `RSL_` variable. The warning omits the value,
+/// which could be a password.
 fn doubt(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
     // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
@@ -38,12 +39,14 @@ fn doubt(written: &str) -> Option<String> {
 }
 
 impl Setup {
-    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as not set. Each variable that
-    /// changes a setting is logged. The message is a warning if the variable overrides a value that the program has chosen. A variable with
-    /// an unknown name or a wrong value is logged and ignored.
+    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as
+    /// not set. Each variable that changes a setting is logged. The message is a warning if the variable
+    /// overrides a value that the program has chosen. A variable with an unknown name or a wrong value is
+    /// logged and ignored.
     ///
-    /// The variables for TLS are read when the replica starts, and a wrong value makes the start fail. They are ignored with a warning if
-    /// the program turns TLS on itself, by a call or by a setting, or has set the same setting.
+    /// The variables for TLS are read when the replica starts, and a wrong value makes the start fail. They
+    /// are ignored with a warning if the program turns TLS on itself, by a call or by a setting, or has set
+    /// the same setting.
     #[must_use]
     pub fn environment(self) -> Setup {
         for warning in unknown_variables() {
@@ -70,7 +73,8 @@ impl Setup {
             if old == new {
                 continue;
             }
-            // Log every override, because a stale or unrelated environment variable must not change a service silently.
+            // Log every override, because a stale or unrelated environment variable must not change a service
+            // silently.
             if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
                 tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
             } else {

@@ -1,4 +1,5 @@
-//! Parses addresses and durations as people write them. The settings, `Replicated` and all commands of the `rsl` tool use these parsers.
+//! Parses addresses and durations as people write them. The settings, `Replicated` and all commands of the
+//! `rsl` tool use these parsers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -8,8 +9,8 @@ use std::time::Duration;
 use super::value::Value;
 use crate::types::{MemberId, NON_VOTING, Node};
 
-/// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in brackets, or a name. `/NAME` gives
-/// the host name for an IPv4 address.
+/// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in
+/// brackets, or a name. `/NAME` gives the host name for an IPv4 address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// The IPv4 address. It is `0.0.0.0` if the host is a name or an IPv6 address.
@@ -18,8 +19,8 @@ pub struct Address {
     pub port: u16,
     /// The learn port, if the address specifies one.
     pub learn_port: Option<u16>,
-    /// The host name, which may end in [`NON_VOTING`]. An IPv6 address is also stored here, because the file and wire formats have no field
-    /// for it.
+    /// The host name, which may end in [`NON_VOTING`]. An IPv6 address is also stored here, because the file
+    /// and wire formats have no field for it.
     pub host_name: Option<String>,
 }
 
@@ -98,8 +99,8 @@ impl Address {
     }
 }
 
-/// Formats `node` as `HOST:PORT`, for messages and metric labels. `HOST` is the IP address if the node has one, and otherwise the host
-/// name.
+/// Formats `node` as `HOST:PORT`, for messages and metric labels. `HOST` is the IP address if the node has
+/// one, and otherwise the host name.
 pub(crate) fn address_of(node: &Node) -> String {
     match (String::from_utf8_lossy(node.host()), node.rsl_port) {
         (name, port) if name.is_empty() || !node.ip.is_unspecified() => format!("{}:{port}", node.ip),
@@ -129,8 +130,9 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// Splits a list at commas, semicolons, spaces and line ends. In two cases a space does not end an item. A space next to a character in
-/// `joints` is dropped. A space is kept if `is_whole` says that the item so far is incomplete, because a member id may contain spaces.
+/// Splits a list at commas, semicolons, spaces and line ends. In two cases a space does not end an item. A
+/// space next to a character in `joints` is dropped. A space is kept if `is_whole` says that the item so far
+/// is incomplete, because a member id may contain spaces.
 #[must_use]
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
@@ -147,7 +149,8 @@ pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) 
     items
 }
 
-/// Splits a member list into its entries. An entry may be a bare id without an address, if `is_id` accepts it.
+/// Splits a member list into its entries. An entry may be a bare id without an address, if `is_id` accepts
+/// it.
 #[must_use]
 pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
     list_items(text, &['@', ':', '/'], |entry| entry.contains('@') || is_id(entry))
@@ -161,8 +164,8 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
     Duration::parse(text.trim()).ok().flatten().ok_or(Duration::FORM)
 }
 
-/// Warnings about members that are probably mistyped. They are not errors, because the legacy library accepts such sets, and an application
-/// may resolve its members to other addresses.
+/// Warnings about members that are probably mistyped. They are not errors, because the legacy library accepts
+/// such sets, and an application may resolve its members to other addresses.
 #[must_use]
 pub fn doubts(nodes: &[Node]) -> Vec<String> {
     let mut doubts = Vec::new();
@@ -176,7 +179,8 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
             ));
         }
         let host = host_of(node);
-        // Skip a member that has neither an IP address nor a host name. The application resolves the address of such a member.
+        // Skip a member that has neither an IP address nor a host name. The application resolves the address
+        // of such a member.
         if node.ip.is_unspecified() && node.host().is_empty() {
             continue;
         }

@@ -1,5 +1,5 @@
-//! The settings of a replica. Most have a method of [`ConfigBuilder`] or [`Setup`], and each has a name for [`Setup::set`].
-//! `docs/SETTINGS.md` lists them, and so does [`ALL`].
+//! The settings of a replica. Most have a method of [`ConfigBuilder`] or [`Setup`], and each has a name for
+//! [`Setup::set`]. `docs/SETTINGS.md` lists them, and so does [`ALL`].
 
 mod addresses;
 mod config;
@@ -50,7 +50,8 @@ pub enum Group {
     Replicated,
 }
 
-/// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
+/// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not
+/// set".
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// The name of the setting, which is also the name of its method.
@@ -61,8 +62,8 @@ pub struct Setting {
     pub for_new_services: Option<&'static str>,
     /// The lowest and the highest value.
     pub range: Option<(&'static str, &'static str)>,
-    /// The setting's name in the legacy library or in an earlier release. Under a name that ends in `Sec`, `MB` or `GB`, the value is a
-    /// number in that unit.
+    /// The setting's name in the legacy library or in an earlier release. Under a name that ends in `Sec`,
+    /// `MB` or `GB`, the value is a number in that unit.
     pub other_name: Option<&'static str>,
     /// A description of the value's format, such as "a path".
     pub form: &'static str,
@@ -78,8 +79,8 @@ pub struct Setting {
     show: fn(&Config) -> String,
 }
 
-/// Normalizes the name of a setting by removing what differs between programming languages: letter case, `-`, `_` and the `m_` prefix of
-/// C++.
+/// Normalizes the name of a setting by removing what differs between programming languages: letter case, `-`,
+/// `_` and the `m_` prefix of C++.
 pub(crate) fn letters(name: &str) -> String {
     let name = name.trim().to_lowercase();
     name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")

@@ -5,14 +5,16 @@ use std::time::Duration;
 use super::table::Row;
 use super::{ALL, Config, Setting};
 
-/// One bit for each row of the settings table. A bit is set if the value is a default for new services, not the program's choice.
+/// One bit for each row of the settings table. A bit is set if the value is a default for new services, not
+/// the program's choice.
 #[derive(Clone, Copy, Debug, Default, Eq)]
 pub(super) struct NewDefaults(u128);
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
-/// The settings whose defaults for new services make writes or fail-overs faster without changing the contract of any callback. Add a
-/// setting only if it meets both conditions. Protocol version 7 is not in the list, because a set cannot downgrade from it.
+/// The settings whose defaults for new services make writes or fail-overs faster without changing the
+/// contract of any callback. Add a setting only if it meets both conditions. Protocol version 7 is not in the
+/// list, because a set cannot downgrade from it.
 pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::new_leader_grace_period,
     Row::heartbeat_interval,
@@ -23,7 +25,8 @@ pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::zeroed_log,
 ];
 
-/// All values compare as equal. Two configurations with the same settings are then equal, whether or not those settings are defaults.
+/// All values compare as equal. Two configurations with the same settings are then equal, whether or not
+/// those settings are defaults.
 impl PartialEq for NewDefaults {
     fn eq(&self, _: &NewDefaults) -> bool {
         true
@@ -37,8 +40,8 @@ impl NewDefaults {
 }
 
 impl Config {
-    /// Applies the new-service defaults to the settings that `is_wanted` selects. A setting is skipped if the program has already changed
-    /// it from the default for ported services.
+    /// Applies the new-service defaults to the settings that `is_wanted` selects. A setting is skipped if the
+    /// program has already changed it from the default for ported services.
     pub(super) fn for_new_service(&mut self, is_wanted: impl Fn(&Setting) -> bool) {
         for (row, setting) in ALL.iter().enumerate().filter(|(_, setting)| is_wanted(setting)) {
             let Some(value) = setting.for_new_services else { continue };
@@ -69,8 +72,9 @@ impl Config {
         self.keep_own_election_delay();
     }
 
-    /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay. Such a program may base leases
-    /// on that delay, and fast fail-over can elect a primary before the delay has passed.
+    /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay.
+    /// Such a program may base leases on that delay, and fast fail-over can elect a primary before the delay
+    /// has passed.
     const fn keep_own_election_delay(&mut self) {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
@@ -82,9 +86,9 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// Returns the effective heartbeat interval, which is the longest pause between two log entries. Without fast fail-over, the default
-    /// interval for new services is capped at a third of the election delay, because log entries may then be the only sign that the primary
-    /// is alive.
+    /// Returns the effective heartbeat interval, which is the longest pause between two log entries. Without
+    /// fast fail-over, the default interval for new services is capped at a third of the election delay,
+    /// because log entries may then be the only sign that the primary is alive.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {
@@ -93,8 +97,8 @@ impl Config {
         }
     }
 
-    /// The result of `heartbeat_interval_in_use` after the program has changed the election delay of the running
-    /// replica.
+    /// The result of `heartbeat_interval_in_use` after the program has changed the election delay of the
+    /// running replica.
     pub(crate) fn heartbeat_interval_with_delay(&self, election_delay: Duration) -> Duration {
         let mut changed = Config { election_delay, ..self.clone() };
         changed.note_choice(Row::election_delay as usize);

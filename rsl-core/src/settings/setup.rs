@@ -16,18 +16,19 @@ use crate::runtime::{Runtime, ThreadSpawner};
 use crate::storage::Disk;
 use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
 
-/// The arguments for starting a replica, except for the state machine. They include the arguments of the legacy `Initialize`, and further
-/// options that have defaults.
+/// The arguments for starting a replica, except for the state machine. They include the arguments of the
+/// legacy `Initialize`, and further options that have defaults.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) config: Config,
-    /// The working directory as the program has named it. The path in `config` is made absolute when the replica starts.
+    /// The working directory as the program has named it. The path in `config` is made absolute when the
+    /// replica starts.
     pub(crate) given_dir: PathBuf,
-    /// The settings that were set by name, as row numbers in the settings table. Their values count as the program's choice, even if they
-    /// equal the defaults.
+    /// The settings that were set by name, as row numbers in the settings table. Their values count as the
+    /// program's choice, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
-    /// The TLS environment variables, as (row in the settings table, value). They are not applied until the replica starts, because the
-    /// program may still configure TLS itself.
+    /// The TLS environment variables, as (row in the settings table, value). They are not applied until the
+    /// replica starts, because the program may still configure TLS itself.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
@@ -41,7 +42,8 @@ pub struct Setup {
     /// The disk and the directory of a journal that only this replica uses.
     pub(crate) own_journal: Option<(FileSystem, PathBuf)>,
     pub(crate) lanes: Option<Arc<dyn Lanes>>,
-    /// For tests: trunks that replace those of the runtime. `disk` replaces the runtime's disk in the same way.
+    /// For tests: trunks that replace those of the runtime. `disk` replaces the runtime's disk in the same
+    /// way.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) disk: Option<FileSystem>,
     /// For tests: the members from which this member receives no messages.
@@ -63,7 +65,8 @@ impl fmt::Debug for FileSystem {
 }
 
 impl Setup {
-    /// Starts the member without a list of members. A later *bootstrap* supplies that list. Requires protocol version 4 or later [API-121].
+    /// Starts the member without a list of members. A later *bootstrap* supplies that list. Requires protocol
+    /// version 4 or later [API-121].
     #[must_use]
     pub fn new(config: Config, version: ProtocolVersion, node: Node) -> Setup {
         let runtime = Runtime::process();
@@ -91,9 +94,10 @@ impl Setup {
         .within_memory()
     }
 
-    /// The options for a new service, whose members all use this library: the replica restarts in place when it has copied a checkpoint,
-    /// never asks the application whether to accept a message, writes its log over preallocated zeroes, and repairs a damaged log. The
-    /// replica uses [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
+    /// The options for a new service, whose members all use this library: the replica restarts in place when
+    /// it has copied a checkpoint, never asks the application whether to accept a message, writes its log
+    /// over preallocated zeroes, and repairs a damaged log. The replica uses
+    /// [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
@@ -107,7 +111,8 @@ impl Setup {
         self.given_dir.clone_from(&self.config.working_dir);
         let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
         let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
-        // Leave the paths unchanged if a test has substituted its own disk, which may interpret paths differently.
+        // Leave the paths unchanged if a test has substituted its own disk, which may interpret paths
+        // differently.
         if self.disk.is_none() {
             for path in [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal]
                 .into_iter()
@@ -120,7 +125,8 @@ impl Setup {
         self
     }
 
-    /// Applies the new-service defaults to every setting that the program has not changed. The C ABI and the `rsl` tool use this.
+    /// Applies the new-service defaults to every setting that the program has not changed. The C ABI and the
+    /// `rsl` tool use this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_new_service_defaults(mut self) -> Setup {
@@ -128,8 +134,8 @@ impl Setup {
         self
     }
 
-    /// Like [`with_new_service_defaults`](Self::with_new_service_defaults), but skips the defaults that would change the contract of a
-    /// callback. The C ABI uses this.
+    /// Like [`with_new_service_defaults`](Self::with_new_service_defaults), but skips the defaults that would
+    /// change the contract of a callback. The C ABI uses this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_fast_defaults(mut self) -> Setup {
@@ -146,16 +152,17 @@ impl Setup {
         self.config.has_new_default(Row::reload_in_place as usize)
     }
 
-    /// Caps `queue_limit` at a quarter of the address space limit, if there is one. Full queues then leave half of the address space free
-    /// [DEC-16].
+    /// Caps `queue_limit` at a quarter of the address space limit, if there is one. Full queues then leave
+    /// half of the address space free [DEC-16].
     fn within_memory(mut self) -> Setup {
         let most = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
         self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(most));
         self
     }
 
-    /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the name are ignored. With a
-    /// legacy name, the value is a number in the unit that the name states: `set("electionDelaySec", "3")`.
+    /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the
+    /// name are ignored. With a legacy name, the value is a number in the unit that the name states:
+    /// `set("electionDelaySec", "3")`.
     ///
     /// # Errors
     /// When no setting has the name, or the value does not suit it.
@@ -171,24 +178,25 @@ impl Setup {
         &self.config
     }
 
-    /// Sets the runtime whose threads, journal, trunks and metrics the replica uses. Default: [`Runtime::process`].
+    /// Sets the runtime whose threads, journal, trunks and metrics the replica uses. Default:
+    /// [`Runtime::process`].
     #[must_use]
     pub fn runtime(mut self, runtime: &Runtime) -> Setup {
         self.runtime = runtime.clone();
         self
     }
 
-    /// Starts the member with a *member list*. These members form configuration 1 unless the directory contains a
-    /// configuration [API-48].
+    /// Starts the member with a *member list*. These members form configuration 1 unless the directory
+    /// contains a configuration [API-48].
     #[must_use]
     pub fn members(mut self, members: MemberSet) -> Setup {
         self.members = Some(super::without_stand_ins(members));
         self
     }
 
-    /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. If the program sets
-    /// `tls_thumbprints` or `tls_subjects`, those settings take precedence. All environment variables for TLS are ignored if TLS is already
-    /// on.
+    /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. If
+    /// the program sets `tls_thumbprints` or `tls_subjects`, those settings take precedence. All environment
+    /// variables for TLS are ignored if TLS is already on.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;
@@ -202,39 +210,42 @@ impl Setup {
         self
     }
 
-    /// Makes the log durable through a journal in this directory, which all replicas of the runtime should share. One sync then covers the
-    /// new entries of all those replicas. The directory should be on the same disk as the data, and only one process can use it. The
-    /// replica shares its threads with others, whatever [`shared_threads`](Self::shared_threads) says.
+    /// Makes the log durable through a journal in this directory, which all replicas of the runtime should
+    /// share. One sync then covers the new entries of all those replicas. The directory should be on the same
+    /// disk as the data, and only one process can use it. The replica shares its threads with others,
+    /// whatever [`shared_threads`](Self::shared_threads) says.
     ///
-    /// Each replica has its usual log files. **After a power failure** these files may lack records that only the journal contains. The
-    /// next start with this library restores those records, with or without this setting, as long as the journal is there. A legacy replica
-    /// or an earlier release would not restore them. Default: no journal.
+    /// Each replica has its usual log files. **After a power failure** these files may lack records that only
+    /// the journal contains. The next start with this library restores those records, with or without this
+    /// setting, as long as the journal is there. A legacy replica or an earlier release would not restore
+    /// them. Default: no journal.
     #[must_use]
     pub fn journal(mut self, directory: impl Into<PathBuf>) -> Setup {
         self.config.journal = Some(directory.into());
         self
     }
 
-    /// Gives this replica a private journal in `directory` on `disk`. Use a device that is faster than the data disk, such as persistent
-    /// memory from the crate `rsl-persistent-memory`. No other replica can use the directory. This setting replaces a shared
-    /// [`journal`](Self::journal), and otherwise works the same way. Default: none.
+    /// Gives this replica a private journal in `directory` on `disk`. Use a device that is faster than the
+    /// data disk, such as persistent memory from the crate `rsl-persistent-memory`. No other replica can use
+    /// the directory. This setting replaces a shared [`journal`](Self::journal), and otherwise works the same
+    /// way. Default: none.
     #[must_use]
     pub fn journal_on(mut self, disk: Arc<dyn Disk>, directory: impl Into<PathBuf>) -> Setup {
         self.own_journal = Some((FileSystem(disk), directory.into()));
         self
     }
 
-    /// Adds a second transport, such as RDMA from the crate `rsl-rdma`. Its connections are called lanes. They carry packets, logs and
-    /// checkpoints between the members that have this transport. All other traffic uses TCP, which is also the fallback when a lane fails.
-    /// Default: none.
+    /// Adds a second transport, such as RDMA from the crate `rsl-rdma`. Its connections are called lanes.
+    /// They carry packets, logs and checkpoints between the members that have this transport. All other
+    /// traffic uses TCP, which is also the fallback when a lane fails. Default: none.
     #[must_use]
     pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
         self.lanes = Some(lanes);
         self
     }
 
-    /// For tests: makes the replica use trunks, as if it ran in a separate process with many replicas. Normally, replicas in the same
-    /// process have no trunks between them.
+    /// For tests: makes the replica use trunks, as if it ran in a separate process with many replicas.
+    /// Normally, replicas in the same process have no trunks between them.
     #[doc(hidden)]
     #[must_use]
     pub fn trunks_of_another_process(mut self) -> Setup {
@@ -242,24 +253,27 @@ impl Setup {
         self
     }
 
-    /// Lets two threads of the replica look for work all the time, so that a request never waits for a thread to wake up. **Each takes a
-    /// whole processor**, even while the replica is idle. List processors that nothing else uses, or pass an empty list to leave the choice
-    /// to the system. Polling pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its
-    /// threads with others ignores this setting. Default: the threads sleep.
+    /// Lets two threads of the replica look for work all the time, so that a request never waits for a thread
+    /// to wake up. **Each takes a whole processor**, even while the replica is idle. List processors that
+    /// nothing else uses, or pass an empty list to leave the choice to the system. Polling pays off when the
+    /// log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads
+    /// with others ignores this setting. Default: the threads sleep.
     #[must_use]
     pub fn polling(mut self, processors: impl IntoIterator<Item = usize>) -> Setup {
         self.config.polling = Some(processors.into_iter().collect());
         self
     }
 
-    /// Returns the member's IP address and the settings `rdma` and `trust_rdma_network`, for use by `rsl_rdma::apply`.
+    /// Returns the member's IP address and the settings `rdma` and `trust_rdma_network`, for use by
+    /// `rsl_rdma::apply`.
     #[doc(hidden)]
     #[must_use]
     pub fn wanted_rdma(&self) -> Option<(Ipv4Addr, &str, bool)> {
         Some((self.node.ip, self.config.rdma.as_deref()?, self.config.trust_rdma_network))
     }
 
-    /// Returns the settings `memory_journal` and `simulated_memory`, for use by `rsl_persistent_memory::apply`.
+    /// Returns the settings `memory_journal` and `simulated_memory`, for use by
+    /// `rsl_persistent_memory::apply`.
     #[doc(hidden)]
     #[must_use]
     pub fn wanted_memory_journal(&self) -> Option<(&Path, bool)> {

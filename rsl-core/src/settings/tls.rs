@@ -9,7 +9,8 @@ use crate::net::tls::Tls;
 /// The number of digits of the shortest thumbprint.
 const SHA1_DIGITS: usize = 40;
 
-/// Certificate thumbprints as the user typed them, so that an error message can point out an invalid character.
+/// Certificate thumbprints as the user typed them, so that an error message can point out an invalid
+/// character.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct Thumbprints(Vec<String>);
 
@@ -19,7 +20,8 @@ impl Value for Thumbprints {
     fn parse(text: &str) -> Result<Option<Thumbprints>, Bad> {
         let mut list = Vec::new();
         for item in items(text, &[',', ';', '\n'])? {
-            // A space can separate two thumbprints, or two bytes of one thumbprint. The length of the words decides which.
+            // A space can separate two thumbprints, or two bytes of one thumbprint. The length of the words
+            // decides which.
             if item.split_whitespace().all(|word| word.len() >= SHA1_DIGITS) {
                 list.extend(item.split_whitespace().map(str::to_owned));
             } else {
@@ -80,7 +82,8 @@ impl Setting {
     }
 }
 
-/// For the `rsl` tool: configures and enables `tls` from the given settings. If a name occurs twice, the later value is used.
+/// For the `rsl` tool: configures and enables `tls` from the given settings. If a name occurs twice, the
+/// later value is used.
 ///
 /// # Errors
 /// When a value is invalid, the settings are inconsistent, or no certificate matches them.
@@ -106,8 +109,8 @@ impl Setup {
         Ok(self)
     }
 
-    /// Applies the TLS environment variables, unless the program has its own TLS settings. A stale variable, or one meant for the `rsl`
-    /// tool, must not weaken those settings.
+    /// Applies the TLS environment variables, unless the program has its own TLS settings. A stale variable,
+    /// or one meant for the `rsl` tool, must not weaken those settings.
     fn take_tls_variables(&mut self) -> Result<(), ConfigError> {
         let has_own = self.tls.is_enabled() || self.tls.is_refusing() || self.config.accepts_somebody();
         for (row, text) in std::mem::take(&mut self.tls_variables) {
@@ -128,8 +131,8 @@ impl Config {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 
-    /// Returns whether the settings enable TLS. Incomplete TLS settings are an error, so that the replica never falls back to plain text
-    /// silently.
+    /// Returns whether the settings enable TLS. Incomplete TLS settings are an error, so that the replica
+    /// never falls back to plain text silently.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
         let accepts_somebody = self.accepts_somebody();
         let has_others = self.tls_certificates.is_some()
@@ -155,8 +158,8 @@ impl Config {
         if let Some(Source(source)) = &self.tls_certificates {
             source.parse().and_then(|source| tls.set_source(source)).map_err(refused)?;
         }
-        // If peers are accepted by subject, validate the certificate chain by default. Matching the subject alone would accept expired and
-        // revoked certificates.
+        // If peers are accepted by subject, validate the certificate chain by default. Matching the subject
+        // alone would accept expired and revoked certificates.
         let validate_chain = self.tls_validate_chain.unwrap_or(self.tls_subjects.is_some());
         tls.set_accepted(&crate::net::tls::Accepted {
             thumbprints: self.tls_thumbprints.as_ref().map_or(&[], |list| &list.0),

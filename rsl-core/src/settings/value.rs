@@ -105,7 +105,8 @@ pub(super) fn within<T: Value>(value: &T, range: Range) -> Result<(), [String; 3
     if (&low..=&high).contains(&value) { Ok(()) } else { Err([value.shown(), low.shown(), high.shown()]) }
 }
 
-/// Parses a non-negative number with a unit. A negative number returns `Ok(None)`, so that it is reported as out of range.
+/// Parses a non-negative number with a unit. A negative number returns `Ok(None)`, so that it is reported as
+/// out of range.
 fn unsigned<T>(text: &str, parse: impl Fn(&str) -> Result<Option<T>, Bad>) -> Result<Option<T>, Bad> {
     match text.strip_prefix('-') {
         Some(positive) => parse(positive).map(|_| None),
@@ -140,10 +141,11 @@ impl Value for Duration {
 impl Value for ByteSize {
     const FORM: &str = "a size, such as 100 MiB";
 
-    /// Parses a size with binary units. For example, MB means MiB, as it does in the names of legacy settings.
+    /// Parses a size with binary units. For example, MB means MiB, as it does in the names of legacy
+    /// settings.
     fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
-        // Work around an overflow in `parse_size`. It occurs when the number begins with the digits of `u64::MAX` and the next digit is 5
-        // or more, which rounds up.
+        // Work around an overflow in `parse_size`. It occurs when the number begins with the digits of
+        // `u64::MAX` and the next digit is 5 or more, which rounds up.
         let digits: String = text.chars().filter(char::is_ascii_digit).collect();
         if digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string()).is_some_and(|rest| rest >= "5")
         {
@@ -171,7 +173,8 @@ impl Value for u32 {
 impl Value for bool {
     const FORM: &str = "on or off";
     const ALONE: Option<&str> = Some("on");
-    // A boolean has no words for "not set". "off" must parse as `false`; if it meant "not set", the setting would take its default instead.
+    // A boolean has no words for "not set". "off" must parse as `false`; if it meant "not set", the setting
+    // would take its default instead.
     const UNSET: &[&str] = &[];
 
     fn parse(text: &str) -> Result<Option<bool>, Bad> {

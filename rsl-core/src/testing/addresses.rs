@@ -8,18 +8,20 @@ use crate::runtime::random;
 #[derive(Debug)]
 pub(super) struct Addresses {
     pub(super) members: Vec<SocketAddrV4>,
-    /// A listener on the port just below the members' ports, which marks their range as taken. Other test sets therefore do not use the
-    /// ports of a stopped member.
+    /// A listener on the port just below the members' ports, which marks their range as taken. Other test
+    /// sets therefore do not use the ports of a stopped member.
     _claim: TcpListener,
 }
 
-/// The range in which test sets look for free ports. By default, no operating system assigns these ports to outgoing connections.
+/// The range in which test sets look for free ports. By default, no operating system assigns these ports to
+/// outgoing connections.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 /// The number of ports that one test set reserves, which is enough for the largest set.
 const BLOCK: u16 = 512;
 
 impl Addresses {
-    /// Finds free ports, preferably on a random loopback address, which keeps the set apart from other programs. macOS has only 127.0.0.1.
+    /// Finds free ports, preferably on a random loopback address, which keeps the set apart from other
+    /// programs. macOS has only 127.0.0.1.
     pub(super) fn find(count: u8) -> Addresses {
         let [a, b, c, ..] = random().to_le_bytes();
         [Ipv4Addr::new(127, a | 0x40, b, c | 1), Ipv4Addr::LOCALHOST]

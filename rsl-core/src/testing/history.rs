@@ -16,8 +16,9 @@ fn write(file: &Path, bytes: &[u8]) {
 }
 
 impl<A: Replicable> TestSet<A> {
-    /// Writes a file for [`check_history`](Self::check_history). Keep the file with your tests. It holds about 70 commands with their
-    /// answers and digests, and some checkpoints. The commands are applied to a copy of the present state, not to the set itself.
+    /// Writes a file for [`check_history`](Self::check_history). Keep the file with your tests. It holds
+    /// about 70 commands with their answers and digests, and some checkpoints. The commands are applied to a
+    /// copy of the present state, not to the set itself.
     ///
     /// # Errors
     /// When the application fails.
@@ -37,8 +38,9 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Loads the checkpoints and replays the commands in a file from [`record_history`](Self::record_history), and checks that this build
-    /// and process produce the recorded digests. If there is no digest, it compares the answers.
+    /// Loads the checkpoints and replays the commands in a file from
+    /// [`record_history`](Self::record_history), and checks that this build and process produce the recorded
+    /// digests. If there is no digest, it compares the answers.
     ///
     /// # Errors
     /// [`Flaw::HistoryDiffers`] names the first difference.
@@ -51,10 +53,11 @@ impl<A: Replicable> TestSet<A> {
 
     /// Like [`record_history`](Self::record_history), for the test of an upgrade. The history begins with an
     /// empty state in a set that has `set_version`, and leaves out the commands that need a higher version.
-    /// With the version of the earlier build, the file therefore holds what that build meets during the upgrade.
+    /// With the version of the earlier build, the file therefore holds what that build meets during the
+    /// upgrade.
     ///
-    /// The file also holds the texts of `view`, which shows what the state means. They reveal a build that gives
-    /// the same bytes another meaning, which no digest can do.
+    /// The file also holds the texts of `view`, which shows what the state means. They reveal a build that
+    /// gives the same bytes another meaning, which no digest can do.
     ///
     /// # Errors
     /// When the application fails, or has a lower version than `set_version`.
@@ -82,7 +85,8 @@ impl<A: Replicable> TestSet<A> {
     }
 
     /// Like [`check_history`](Self::check_history), for a file from
-    /// [`record_history_with`](Self::record_history_with). It first checks that `view` gives the recorded texts.
+    /// [`record_history_with`](Self::record_history_with). It first checks that `view` gives the recorded
+    /// texts.
     ///
     /// # Errors
     /// [`Flaw::HistoryDiffers`] names the first difference.

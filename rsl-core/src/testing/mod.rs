@@ -1,5 +1,5 @@
-//! A whole set of an application inside one test, with real replicas on loopback and in a temporary directory. It needs a runtime of
-//! tokio with timers.
+//! A whole set of an application inside one test, with real replicas on loopback and in a temporary
+//! directory. It needs a runtime of tokio with timers.
 //!
 //! ```
 //! # use std::io::{self, Read, Write};
@@ -26,7 +26,8 @@
 //! # }
 //! ```
 //!
-//! The methods panic on a failure, as a test does, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
+//! The methods panic on a failure, as a test does, and wait a minute at most. [`TestSet::shake`] looks for
+//! faults of the application.
 
 mod addresses;
 mod contract;
@@ -59,16 +60,18 @@ pub use flaw::Flaw;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The retry interval of the members. Their heartbeat interval is twice as long. Both are short, so that tests need not wait long for
-/// checkpoints and rejoining members.
+/// The retry interval of the members. Their heartbeat interval is twice as long. Both are short, so that
+/// tests need not wait long for checkpoints and rejoining members.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
-/// `Open` creates an application whose files are in a directory. `Start` starts a member with such an application.
+/// `Open` creates an application whose files are in a directory. `Start` starts a member with such an
+/// application.
 type Open<A> = Arc<dyn Fn(&Path) -> A + Send + Sync>;
 type Start<A> = Box<dyn Fn(Settings, &Path) -> Starting<A> + Send + Sync>;
 
-/// The members of a set, which are numbered from 0. Dropping the set stops the members and removes their files.
+/// The members of a set, which are numbered from 0. Dropping the set stops the members and removes their
+/// files.
 pub struct TestSet<A: Replicable> {
     running: Vec<Option<Replicated<A>>>,
     members: Vec<Member>,
@@ -76,7 +79,8 @@ pub struct TestSet<A: Replicable> {
     /// For each member, the members from which it receives no messages.
     cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
     open: Open<A>,
-    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps its state in memory.
+    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps
+    /// its state in memory.
     note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
@@ -100,7 +104,8 @@ impl<A: Replicable> Drop for TestSet<A> {
 }
 
 impl<A: Application> TestSet<A> {
-    /// Starts `count` members, and waits until all vote and one leads. `create` makes an application without any state.
+    /// Starts `count` members, and waits until all vote and one leads. `create` makes an application without
+    /// any state.
     pub async fn start(count: u8, create: impl Fn() -> A + Clone + Send + Sync + 'static) -> TestSet<A> {
         if let Some(flaw) = create().flaw_of_type() {
             panic!("{flaw}");
@@ -113,7 +118,8 @@ impl<A: Application> TestSet<A> {
 }
 
 impl<D: DiskApplication> TestSet<OnDisk<D>> {
-    /// Like [`start`](TestSet::start). `open` opens or creates the application's store in a directory that exists.
+    /// Like [`start`](TestSet::start). `open` opens or creates the application's store in a directory that
+    /// exists.
     pub async fn start_on_disk<E: Debug>(
         count: u8,
         open: impl Fn(&Path) -> Result<D, E> + Clone + Send + Sync + 'static,
@@ -127,7 +133,8 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
 }
 
 impl<A: Replicable> TestSet<A> {
-    /// For the C ABI: starts a set whose state is in memory or on disk. `adjust` changes the settings of every start.
+    /// For the C ABI: starts a set whose state is in memory or on disk. `adjust` changes the settings of
+    /// every start.
     #[doc(hidden)]
     pub async fn start_any(
         count: u8,
@@ -172,8 +179,8 @@ impl<A: Replicable> TestSet<A> {
         for member in 0..usize::from(count) {
             set.restart(member).await;
         }
-        // Wait until all members vote, because only then does the set tolerate a fault. A founder that missed the first election cannot
-        // vote until every member has replied to it.
+        // Wait until all members vote, because only then does the set tolerate a fault. A founder that missed
+        // the first election cannot vote until every member has replied to it.
         let votes = |member: &Replicated<A>| {
             member
                 .replica()
@@ -195,7 +202,8 @@ impl<A: Replicable> TestSet<A> {
         self
     }
 
-    /// The handle of a running member. Drop all clones of the handle before the member stops, or its store would stay open.
+    /// The handle of a running member. Drop all clones of the handle before the member stops, or its store
+    /// would stay open.
     ///
     /// # Panics
     /// When the member is stopped.
@@ -204,7 +212,8 @@ impl<A: Replicable> TestSet<A> {
         self.running[member].as_ref().unwrap_or_else(|| panic!("member {member} is stopped"))
     }
 
-    /// The directory of a member. Its subdirectory `store` holds the application's store, and `log` holds the log.
+    /// The directory of a member. Its subdirectory `store` holds the application's store, and `log` holds the
+    /// log.
     #[must_use]
     pub fn directory(&self, member: usize) -> PathBuf {
         self.directory.path().join(member.to_string())
@@ -274,7 +283,8 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Restarts a member without any of its files. It votes again when all others have answered it and it has caught up.
+    /// Restarts a member without any of its files. It votes again when all others have answered it and it has
+    /// caught up.
     ///
     /// # Panics
     /// When the files cannot be removed.
@@ -298,7 +308,8 @@ impl<A: Replicable> TestSet<A> {
         self.partition(&[]);
     }
 
-    /// Waits until all running members that are not cut off are up to date, and returns what `view` shows of their states.
+    /// Waits until all running members that are not cut off are up to date, and returns what `view` shows of
+    /// their states.
     ///
     /// # Panics
     /// When the result of `view` differs between the members.
@@ -322,8 +333,8 @@ impl<A: Replicable> TestSet<A> {
             if views.windows(2).all(|pair| pair[0].1 == pair[1].1) {
                 return Ok(views.pop().expect("a member runs").1);
             }
-            // An alarm or another writer may have changed the state between the reads. So retry until the decrees stop changing, or time
-            // runs out.
+            // An alarm or another writer may have changed the state between the reads. So retry until the
+            // decrees stop changing, or time runs out.
             if std::mem::replace(&mut before, decrees) == before || Instant::now() > end {
                 let shown: Vec<_> =
                     views.iter().map(|(member, seen)| format!("member {member} has {seen:?}")).collect();

@@ -12,13 +12,14 @@ use crate::replicated::Replicable;
 const COMMANDS: usize = 8;
 
 impl<A: Replicable> TestSet<A> {
-    /// Checks each rule that an application must follow, and reports the first broken one. `command` makes a command from a random number.
-    /// `view` turns a state into a value to compare. It must cover the whole state, use a fixed order, and not read a clock.
+    /// Checks each rule that an application must follow, and reports the first broken one. `command` makes a
+    /// command from a random number. `view` turns a state into a value to compare. It must cover the whole
+    /// state, use a fixed order, and not read a clock.
     ///
-    /// First, copies of the application apply about 70 commands outside of the set, beginning with the set's present state. This blocks the
-    /// calling thread for a few seconds. Then the set applies the same commands and more, with `faults` faults between them: stops,
-    /// partitions, checkpoints and lost disks. The seed decides the commands and the faults, but not the timing. All members run
-    /// afterwards.
+    /// First, copies of the application apply about 70 commands outside of the set, beginning with the set's
+    /// present state. This blocks the calling thread for a few seconds. Then the set applies the same
+    /// commands and more, with `faults` faults between them: stops, partitions, checkpoints and lost disks.
+    /// The seed decides the commands and the faults, but not the timing. All members run afterwards.
     ///
     /// A test sees only what its commands reach, and what `view`, the digest or an answer shows. Beyond that:
     ///
@@ -34,9 +35,10 @@ impl<A: Replicable> TestSet<A> {
     /// | [`NotAtomic`](Flaw::NotAtomic) | opens copies of the files from during and between batches, and the store after a panic in a batch | two transactions of which neither reaches the files before `sync`; a very short gap between two |
     /// | [`SyncNotDurable`](Flaw::SyncNotDurable) | opens a copy of the files from right after `sync` | a missing `fsync` |
     ///
-    /// A copy of the files is what a killed process leaves, not what a power failure leaves. No copy is made of a store that has more than
-    /// 32 MiB, or whose files cannot be read while it is open. On Windows, no copy is made between two commits at the end of one batch, so
-    /// the test does not see notes that have a commit of their own.
+    /// A copy of the files is what a killed process leaves, not what a power failure leaves. No copy is made
+    /// of a store that has more than 32 MiB, or whose files cannot be read while it is open. On Windows, no
+    /// copy is made between two commits at the end of one batch, so the test does not see notes that have a
+    /// commit of their own.
     ///
     /// # Errors
     /// The first flaw that the test finds in the application.
@@ -56,7 +58,8 @@ impl<A: Replicable> TestSet<A> {
         let mut commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
         let origin = self.origin().await?;
         contract::check(&origin, &commands, &view).map_err(|flaw| flaw.at(&format!("with seed {seed}")))?;
-        // The first round injects no fault, so that a difference in that round can come only from applying the commands.
+        // The first round injects no fault, so that a difference in that round can come only from applying
+        // the commands.
         for round in 0..=faults {
             let member = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
             let fault = (round > 0).then(|| random.below(4));
@@ -65,15 +68,15 @@ impl<A: Replicable> TestSet<A> {
                 Some(1) => self.stop(member).await,
                 _ => {}
             }
-            // Submit every generated command to the set, because the caller's `command` function may track the set's state and assume that
-            // all its commands are applied.
+            // Submit every generated command to the set, because the caller's `command` function may track
+            // the set's state and assume that all its commands are applied.
             commands.extend((0..COMMANDS).map(|_| command(random.next_u64())));
             for command in std::mem::take(&mut commands) {
                 self.write(&command).await;
             }
             if fault >= Some(2) {
-                // Ignore an error, because an election may interrupt the checkpoint. The member then restarts from its log, which is also a
-                // useful test.
+                // Ignore an error, because an election may interrupt the checkpoint. The member then restarts
+                // from its log, which is also a useful test.
                 drop(self.member(self.leader().await).checkpoint().await);
             }
             match fault {
@@ -94,8 +97,8 @@ impl<A: Replicable> TestSet<A> {
         Ok(())
     }
 
-    /// Returns the leader's current state as the starting point of the checks. An empty state would not do, because the commands may depend
-    /// on the test's earlier writes, such as the creation of a table.
+    /// Returns the leader's current state as the starting point of the checks. An empty state would not do,
+    /// because the commands may depend on the test's earlier writes, such as the creation of a table.
     pub(super) async fn origin(&self) -> Result<Origin<A>, Flaw> {
         let leader = self.member(self.leader().await);
         leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));

@@ -1,5 +1,5 @@
-//! When a starting replica removes data from a log or a journal, this module saves that data in separate files. These files are never
-//! overwritten or deleted [HARD-374].
+//! When a starting replica removes data from a log or a journal, this module saves that data in separate
+//! files. These files are never overwritten or deleted [HARD-374].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ pub(super) const SET_ASIDE: &str = ".unreachable";
 /// The number of bytes that are copied at a time.
 const PIECE: u64 = 1 << 20;
 
-/// Returns the first unused name under which `file`, or a part of it, can be kept without being read again: `N.log.unreachable`, then
-/// `N.log.2.unreachable` and so on.
+/// Returns the first unused name under which `file`, or a part of it, can be kept without being read again:
+/// `N.log.unreachable`, then `N.log.2.unreachable` and so on.
 fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     let mut path = with_suffix(file, SET_ASIDE);
     for number in 2u64.. {
@@ -28,15 +28,16 @@ fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Renames a file so that it is kept but no longer read. The rename is durable once the directory has been synced.
+/// Renames a file so that it is kept but no longer read. The rename is durable once the directory has been
+/// synced.
 pub(super) fn set_aside(disk: &dyn Disk, file: &Path) -> io::Result<()> {
     disk.rename(file, &unused_name(disk, file)?)
 }
 
 impl Directory {
-    /// Renames a damaged log, and then renames a copy of its first `length` bytes, which are intact, to the original name. After a crash
-    /// between the two renames the log is missing. That is safe, because the replica has already recorded on disk that it must learn from
-    /// all other members.
+    /// Renames a damaged log, and then renames a copy of its first `length` bytes, which are intact, to the
+    /// original name. After a crash between the two renames the log is missing. That is safe, because the
+    /// replica has already recorded on disk that it must learn from all other members.
     pub(super) fn replace_damaged(&self, log: &Path, length: u64) -> io::Result<()> {
         let new = self.copy_to_temp(&*self.disk.open(log, OpenMode::Read)?, 0, length)?;
         set_aside(&*self.disk, log)?;
@@ -44,8 +45,8 @@ impl Directory {
         self.disk.sync_dir(self.path())
     }
 
-    /// Saves the bytes after the valid part of a log in a separate file, before the replica truncates the log. `has_records` says whether
-    /// these bytes contain complete log records.
+    /// Saves the bytes after the valid part of a log in a separate file, before the replica truncates the
+    /// log. `has_records` says whether these bytes contain complete log records.
     pub(super) fn keep_tail(&self, log: &Path, end: &LogEnd, has_records: bool) -> io::Result<()> {
         if matches!(end.tail, Tail::Clean | Tail::Zeros) {
             return Ok(());
@@ -57,8 +58,8 @@ impl Directory {
             self.disk.sync_dir(self.path())
         };
         match keep() {
-            // If the disk is full, do not save a copy of the partly written record. That record was never acknowledged, so a failure to
-            // save it must not block startup.
+            // If the disk is full, do not save a copy of the partly written record. That record was never
+            // acknowledged, so a failure to save it must not block startup.
             Err(error)
                 if error.kind() == io::ErrorKind::StorageFull
                     && !has_records
@@ -88,7 +89,8 @@ fn read_piece(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Vec<u8>>
     read_exact_at(file, offset, &mut piece).map(|()| piece)
 }
 
-/// Returns the end offset of the last page after `start` that is not all zeroes. A log may end in megabytes of preallocated zeroes.
+/// Returns the end offset of the last page after `start` that is not all zeroes. A log may end in megabytes
+/// of preallocated zeroes.
 fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
     let size = file.size()?;
     let mut offset = start;

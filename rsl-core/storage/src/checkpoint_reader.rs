@@ -43,7 +43,8 @@ pub enum CheckpointError {
         /// The decree in the header.
         found: Decree,
     },
-    /// The log entry in the checkpoint's header is not for the decree that follows the checkpoint [HARD-47] [HARD-48].
+    /// The log entry in the checkpoint's header is not for the decree that follows the
+    /// checkpoint [HARD-47] [HARD-48].
     #[error("the next vote is for decree {found}, not {expected}")]
     NextVote {
         /// The checkpoint's decree plus one.
@@ -51,7 +52,8 @@ pub enum CheckpointError {
         /// The decree of the log entry in the checkpoint's header.
         found: Decree,
     },
-    /// A header field contradicts the log entry in the header, the rest of the file, or another checkpoint [HARD-68].
+    /// A header field contradicts the log entry in the header, the rest of the file, or another
+    /// checkpoint [HARD-68].
     #[error("the {field} in its header is wrong: {why}")]
     Field {
         /// The name of the wrong field.
@@ -68,14 +70,15 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Returns the id of the `HARD` clause in the specification that requires this error. There is such a clause only if the legacy library
-    /// would accept the file or crash on it.
+    /// Returns the id of the `HARD` clause in the specification that requires this error. There is such a
+    /// clause only if the legacy library would accept the file or crash on it.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {
             CheckpointError::Decree { .. } | CheckpointError::NextVote { .. } => Some("HARD-48"),
             CheckpointError::Field { .. } => Some("HARD-68"),
-            // In protocol versions 1 and 2, the header's length is the length of the log entry that the header stores.
+            // In protocol versions 1 and 2, the header's length is the length of the log entry that the
+            // header stores.
             CheckpointError::Header(
                 HeaderError::Length(_) | HeaderError::Decode(DecodeError::BadLength(_)),
             ) => Some("HARD-38"),
@@ -101,8 +104,8 @@ impl CheckpointError {
 #[error("the checkpoint block at offset {0} is damaged")]
 struct DamagedBlock(u64);
 
-/// The application's state in a checkpoint file. Reads return the data in order, without block checksums. They return
-/// `Ok(0)` at the end and `InvalidData` at a damaged block [STOR-75].
+/// The application's state in a checkpoint file. Reads return the data in order, without block checksums.
+/// They return `Ok(0)` at the end and `InvalidData` at a damaged block [STOR-75].
 pub struct CheckpointReader {
     file: Arc<dyn DiskFile>,
     header: CheckpointHeader,
@@ -145,7 +148,8 @@ impl CheckpointReader {
         let file_size = file.size()?;
         let (header, said_length) = read_header(&*file, file_size)?;
         let layout = header.layout()?;
-        // Only files with blocks state their size in the header. A raw body extends to the end of the file [STOR-47].
+        // Only files with blocks state their size in the header. A raw body extends to the end of the
+        // file [STOR-47].
         if layout.has_blocks() && header.size != file_size {
             return Err(CheckpointError::Size { expected: header.size, found: file_size });
         }
@@ -164,8 +168,8 @@ impl CheckpointReader {
         })
     }
 
-    /// Checks that this is the checkpoint of `decree` [HARD-47] [HARD-48], and that no header field contradicts the
-    /// rest of the file [HARD-68].
+    /// Checks that this is the checkpoint of `decree` [HARD-47] [HARD-48], and that no header field
+    /// contradicts the rest of the file [HARD-68].
     ///
     /// # Errors
     /// When the header or the next vote has another decree, or a field is wrong.
@@ -184,8 +188,8 @@ impl CheckpointReader {
         Ok(())
     }
 
-    /// For a checkpoint whose header says that the body has no blocks: returns whether the body nevertheless starts with a block of the
-    /// usual size and a valid checksum.
+    /// For a checkpoint whose header says that the body has no blocks: returns whether the body nevertheless
+    /// starts with a block of the usual size and a valid checksum.
     fn starts_with_a_block(&self) -> Result<bool, CheckpointError> {
         let length = self.length.min(BLOCK_SIZE.into());
         if length <= BLOCK_CHECKSUM {
@@ -239,7 +243,8 @@ impl CheckpointReader {
         self.position
     }
 
-    /// Whether a read has failed. If so, the loaded state must not be used, even if the application accepted it.
+    /// Whether a read has failed. If so, the loaded state must not be used, even if the application accepted
+    /// it.
     #[must_use]
     pub const fn has_failed(&self) -> bool {
         self.failed
@@ -322,8 +327,8 @@ impl Seek for CheckpointReader {
     }
 }
 
-/// Reads and decodes a checkpoint header. Also returns the value of the header's length field, which must not exceed the file size `size`
-/// [HARD-38].
+/// Reads and decodes a checkpoint header. Also returns the value of the header's length field, which must not
+/// exceed the file size `size` [HARD-38].
 pub(super) fn read_header(
     file: &dyn DiskFile,
     size: u64,

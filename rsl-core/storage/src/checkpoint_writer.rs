@@ -1,5 +1,5 @@
-//! Writing checkpoints: saving the replica's own state, copying a peer's checkpoint, and publishing the file under
-//! its final name [STOR-49].
+//! Writing checkpoints: saving the replica's own state, copying a peer's checkpoint, and publishing the file
+//! under its final name [STOR-49].
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -24,7 +24,8 @@ use crate::wire::{Checksum, EncodeError, Vote};
 pub struct NewCheckpoint {
     /// The member id of the replica that writes the checkpoint.
     pub member: MemberId,
-    /// The protocol version of the header [STOR-39]. It is raised if the log entry stored in the header needs a higher version [HARD-42].
+    /// The protocol version of the header [STOR-39]. It is raised if the log entry stored in the header needs
+    /// a higher version [HARD-42].
     pub version: ProtocolVersion,
     /// The last decree that the state contains.
     pub executed: Decree,
@@ -34,13 +35,15 @@ pub struct NewCheckpoint {
     pub promised: Ballot,
     /// The set's configuration at the checkpoint's decree.
     pub configuration: Configuration,
-    /// Whether the checkpoint contains application state. Only the checkpoint written when a new set is bootstrapped has none [STOR-52].
+    /// Whether the checkpoint contains application state. Only the checkpoint written when a new set is
+    /// bootstrapped has none [STOR-52].
     pub state_saved: bool,
 }
 
 impl NewCheckpoint {
-    /// Describes the checkpoint that `member` must save for the engine's `request`. A checkpoint also stores the log entry that follows it.
-    /// If `request` does not supply that entry, the checkpoint uses `head`, the first entry in the execution queue [XFER-33].
+    /// Describes the checkpoint that `member` must save for the engine's `request`. A checkpoint also stores
+    /// the log entry that follows it. If `request` does not supply that entry, the checkpoint uses `head`,
+    /// the first entry in the execution queue [XFER-33].
     #[must_use]
     pub fn from_request(request: &SaveRequest, head: &Vote, member: MemberId) -> NewCheckpoint {
         NewCheckpoint {
@@ -71,8 +74,8 @@ impl NewCheckpoint {
     }
 }
 
-/// Adds a checksum to a log entry that has none. The placeholder entry that begins a configuration may arrive without a checksum, but the
-/// entry stored in a checkpoint's header must have one [HARD-44].
+/// Adds a checksum to a log entry that has none. The placeholder entry that begins a configuration may arrive
+/// without a checksum, but the entry stored in a checkpoint's header must have one [HARD-44].
 fn with_checksum(vote: Vote) -> Result<Vote, EncodeError> {
     if vote.header().checksum != 0 {
         return Ok(vote);
@@ -80,8 +83,8 @@ fn with_checksum(vote: Vote) -> Result<Vote, EncodeError> {
     vote.repropose(*vote.header(), vote.cookie().clone())
 }
 
-/// Why a checkpoint could not be saved or copied. No part of the file remains, and the replica keeps running, unlike after a failed write
-/// to the log [HARD-362].
+/// Why a checkpoint could not be saved or copied. No part of the file remains, and the replica keeps running,
+/// unlike after a failed write to the log [HARD-362].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
@@ -133,11 +136,13 @@ impl From<HeaderError> for PublishError {
     }
 }
 
-/// The number of bytes written between two syncs. A single sync at the end would flush the whole checkpoint at once, and stall every log on
-/// the same disk. A smaller value delays requests less, but slows checkpoints on disks with slow syncs.
+/// The number of bytes written between two syncs. A single sync at the end would flush the whole checkpoint
+/// at once, and stall every log on the same disk. A smaller value delays requests less, but slows checkpoints
+/// on disks with slow syncs.
 const PORTION: usize = 256 * 1024;
 
-/// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its final name [HARD-381].
+/// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its
+/// final name [HARD-381].
 pub(super) struct Scratch<'a> {
     directory: &'a Directory,
     path: PathBuf,
@@ -174,9 +179,9 @@ impl<'a> Scratch<'a> {
         Ok(())
     }
 
-    /// Syncs the file, verifies every block, and renames the file durably to its final name [HARD-45] [HARD-50]
-    /// [HARD-363]. An existing file of that name stays if it verifies, unless another build has saved it during an
-    /// upgrade. Otherwise it is replaced [STOR-49] [HARD-49] [V7-63].
+    /// Syncs the file, verifies every block, and renames the file durably to its final
+    /// name [HARD-45] [HARD-50] [HARD-363]. An existing file of that name stays if it verifies, unless
+    /// another build has saved it during an upgrade. Otherwise it is replaced [STOR-49] [HARD-49] [V7-63].
     fn publish(mut self, decree: Decree, promised: Ballot) -> Result<CheckpointInfo, PublishError> {
         self.file.sync()?;
         let mut reader = CheckpointReader::new(Arc::clone(&self.file))?;
@@ -184,19 +189,20 @@ impl<'a> Scratch<'a> {
         reader.verify_rest()?;
         let size = reader.file_size();
         if reader.header().promised < promised {
-            // Headers of versions 1 and 2 have no field for the promise. It must be durable elsewhere before older
-            // logs are deleted [HARD-41] [HARD-370].
+            // Headers of versions 1 and 2 have no field for the promise. It must be durable elsewhere before
+            // older logs are deleted [HARD-41] [HARD-370].
             self.directory.remember(Promise { promised, relearn: None })?;
         }
         if is_made(reader.header()) {
-            // This checkpoint was created by a tool. Mark it as copied from another member. Otherwise the replica would later assume that
-            // an operator had placed the file in this directory [V7-48].
+            // This checkpoint was created by a tool. Mark it as copied from another member. Otherwise the
+            // replica would later assume that an operator had placed the file in this directory [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
-        // If an unreadable or damaged checkpoint already has this name, it is replaced by the new file, which is known to be complete.
+        // If an unreadable or damaged checkpoint already has this name, it is replaced by the new file, which
+        // is known to be complete.
         let is_withdrawn = || {
             let existing =
                 CheckpointReader::open(&*self.directory.disk, &name).map(beginning).unwrap_or_default();
@@ -222,8 +228,8 @@ impl<'a> Scratch<'a> {
     }
 }
 
-/// Marks an application state that was saved during an upgrade, while the service's build was newer than the set's version. The state
-/// begins with this prefix, followed by the build's version number [V7-63].
+/// Marks an application state that was saved during an upgrade, while the service's build was newer than the
+/// set's version. The state begins with this prefix, followed by the build's version number [V7-63].
 pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// Reads the first bytes of a state: enough for [`SAVED_BY`] and the version number.
@@ -273,8 +279,8 @@ impl TemporaryCheckpoint<'_> {
     }
 }
 
-/// A complete checkpoint in the `Temp` directory. Another thread may read it and give it its final name. If this value is dropped, the file
-/// is deleted at the next start [STOR-3].
+/// A complete checkpoint in the `Temp` directory. Another thread may read it and give it its final name. If
+/// this value is dropped, the file is deleted at the next start [STOR-3].
 pub struct UnpublishedCheckpoint {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -321,8 +327,8 @@ impl UnpublishedCheckpoint {
 /// How many bytes are buffered before a write, if the checkpoint's body is not divided into blocks.
 const RAW_BUFFER: u64 = 1024 * 1024;
 
-/// Writes the application's state to a new checkpoint. If the writer is dropped without [`finish`](Self::finish), no file
-/// remains [STOR-50].
+/// Writes the application's state to a new checkpoint. If the writer is dropped without
+/// [`finish`](Self::finish), no file remains [STOR-50].
 pub struct CheckpointWriter<'a> {
     scratch: Scratch<'a>,
     header: CheckpointHeader,
@@ -376,8 +382,8 @@ impl<'a> CheckpointWriter<'a> {
         self.header.version
     }
 
-    /// Completes the file and publishes it as `N.codex`. This writes the header, syncs and verifies the file, renames it, and syncs the
-    /// directory.
+    /// Completes the file and publishes it as `N.codex`. This writes the header, syncs and verifies the file,
+    /// renames it, and syncs the directory.
     ///
     /// # Errors
     /// When one of these steps or an earlier write fails. Then no checkpoint is published.
@@ -386,7 +392,8 @@ impl<'a> CheckpointWriter<'a> {
         self.scratch.publish(self.header.executed, self.promised)
     }
 
-    /// Completes the file like [`finish`](Self::finish), but leaves the final sync, the verification and the rename for later.
+    /// Completes the file like [`finish`](Self::finish), but leaves the final sync, the verification and the
+    /// rename for later.
     ///
     /// # Errors
     /// When completing the file fails, or an earlier write has failed.
@@ -456,7 +463,8 @@ impl<'a> CheckpointWriter<'a> {
 }
 
 impl Write for CheckpointWriter<'_> {
-    /// Accepts writes of any size. The resulting file does not depend on how the data is split into writes [STOR-78].
+    /// Accepts writes of any size. The resulting file does not depend on how the data is split into
+    /// writes [STOR-78].
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(kind) = self.error {
             return Err(kind.into());
@@ -477,15 +485,15 @@ pub struct CopyRequest {
     pub decree: Decree,
     /// The announced file size. 0 means unknown, which is allowed only for checkpoint 0 [HARD-47].
     pub size: u64,
-    /// The ballot that this member has promised. If the promised ballot in the copied checkpoint's header is lower, it is raised to this
-    /// value [STOR-53].
+    /// The ballot that this member has promised. If the promised ballot in the copied checkpoint's header is
+    /// lower, it is raised to this value [STOR-53].
     pub promised: Ballot,
     /// The longest accepted header. Derive it from the message limit [HARD-38].
     pub max_header: u64,
 }
 
-/// Copies a checkpoint from another member's learn port and gives it its final name [STOR-53] [XFER-23]. The reader handles timeouts: any
-/// read error ends the copy.
+/// Copies a checkpoint from another member's learn port and gives it its final name [STOR-53] [XFER-23]. The
+/// reader handles timeouts: any read error ends the copy.
 ///
 /// # Errors
 /// When the source fails or sends other data than requested, or the disk fails. No part of the file remains.
@@ -510,7 +518,8 @@ pub(super) fn begin_copy(
     Ok((header, expected))
 }
 
-/// Receives the rest of a checkpoint file, starting at the offset `received`, and gives the file its final name.
+/// Receives the rest of a checkpoint file, starting at the offset `received`, and gives the file its final
+/// name.
 pub(super) fn finish_copy(
     mut scratch: Scratch<'_>,
     header: &CheckpointHeader,
@@ -538,8 +547,8 @@ pub(super) fn finish_copy(
         return Err(PublishError::Short { expected, received });
     }
     if header.block_size == 0 && expected.is_some() && source.read(&mut [0]).is_ok_and(|more| more > 0) {
-        // The sender has sent more bytes than it announced. A checkpoint without blocks does not record its own size, so the true size is
-        // unknown [HARD-391].
+        // The sender has sent more bytes than it announced. A checkpoint without blocks does not record its
+        // own size, so the true size is unknown [HARD-391].
         return Err(PublishError::Long { announced: received });
     }
     scratch.publish(request.decree, request.promised)
@@ -553,8 +562,8 @@ fn expected_size(header: &CheckpointHeader, announced: u64) -> Result<Option<u64
             Err(PublishError::Announced { announced, header })
         }
         Some(header) => Ok(Some(header)),
-        // An announced size of 0 means unknown. That is allowed only for checkpoint 0, which a bootstrap writes, because the process that
-        // wrote that file may not know its size [HARD-47].
+        // An announced size of 0 means unknown. That is allowed only for checkpoint 0, which a bootstrap
+        // writes, because the process that wrote that file may not know its size [HARD-47].
         None if announced == 0 && header.executed != Decree::ZERO => Err(PublishError::UnknownSize),
         None => Ok((announced != 0).then_some(announced)),
     }
@@ -574,7 +583,8 @@ fn receive_header(source: &mut dyn Read, cap: u64) -> Result<CheckpointHeader, P
     }
     let header = CheckpointHeader::decode(&bytes.into())?;
     if header.encoded_len() != length {
-        // The header's length field is wrong, so a reader would look for the body at the wrong offset [STOR-32].
+        // The header's length field is wrong, so a reader would look for the body at the wrong
+        // offset [STOR-32].
         return Err(HeaderError::Length(length).into());
     }
     Ok(header)

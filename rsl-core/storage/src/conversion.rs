@@ -1,5 +1,5 @@
-//! Implements `rsl convert`, which changes the files of a stopped replica so that they work with another protocol version, with other
-//! members, or with the legacy library.
+//! Implements `rsl convert`, which changes the files of a stopped replica so that they work with another
+//! protocol version, with other members, or with the legacy library.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,7 +38,8 @@ pub struct Conversion<'a> {
     pub members: Option<Vec<Node>>,
     /// The protocol version to convert the checkpoints to.
     pub checkpoint_version: Option<ProtocolVersion>,
-    /// Replacement member lists for reconfigurations in the log. Each list comes with the decree of its reconfiguration.
+    /// Replacement member lists for reconfigurations in the log. Each list comes with the decree of its
+    /// reconfiguration.
     pub log_members: Vec<(Decree, Vec<Node>)>,
 }
 
@@ -107,8 +108,8 @@ pub struct ConversionPlan {
     changes: Vec<Change>,
     /// The replacement member list for each reconfiguration in the log, by decree.
     sets: BTreeMap<Decree, MemberSet>,
-    /// The state and the log entries that a replica would restore before the conversion. `None` if the conversion only detaches the
-    /// directory from its journal.
+    /// The state and the log entries that a replica would restore before the conversion. `None` if the
+    /// conversion only detaches the directory from its journal.
     before: Option<History>,
     /// What prevents the conversion, one line for each problem.
     pub problems: Vec<String>,
@@ -123,8 +124,8 @@ impl ConversionPlan {
 }
 
 impl<'a> Conversion<'a> {
-    /// Creates a conversion with no options set. It only moves entries from the journal to the logs, so that the directory no longer needs
-    /// the journal.
+    /// Creates a conversion with no options set. It only moves entries from the journal to the logs, so that
+    /// the directory no longer needs the journal.
     #[must_use]
     pub fn new(disk: &'a Arc<dyn Disk>, dir: &'a Path) -> Conversion<'a> {
         Conversion {
@@ -144,15 +145,16 @@ impl<'a> Conversion<'a> {
     pub fn plan(&self) -> io::Result<ConversionPlan> {
         let mut plan = ConversionPlan::default();
         if read_journal_mark(&**self.disk, self.dir)?.is_some() {
-            // Detach the journal first. Otherwise a replica that starts later would repeat the journal's writes in logs that have changed.
+            // Detach the journal first. Otherwise a replica that starts later would repeat the journal's
+            // writes in logs that have changed.
             plan.changes.push(Change::Journal);
             if self.changes_history() && missing_from_logs(&**self.disk, self.dir)? > 0 {
                 plan.problems.push("the newest records are only in the journal".to_owned());
             }
         }
         let listing = Listing::read(&**self.disk, self.dir)?;
-        // Remove the guard file, which keeps legacy programs from starting, only if it is known to be unnecessary. If any file cannot be
-        // read, the guard file stays.
+        // Remove the guard file, which keeps legacy programs from starting, only if it is known to be
+        // unnecessary. If any file cannot be read, the guard file stays.
         if listing.has(LEGACY_GUARD_FILE) && matches!(LegacyBarrier::find(&**self.disk, self.dir), Ok(None)) {
             plan.changes.push(Change::Guard);
         }
@@ -175,8 +177,8 @@ impl<'a> Conversion<'a> {
             let held = history.start.accepted.decree();
             let proved = read_progress(&**self.disk, self.dir)?.chosen;
             if self.members.is_none() && held < proved {
-                // Refuse the conversion, because log entries are missing. Once the logs are truncated, a legacy replica would not notice
-                // the loss and would vote.
+                // Refuse the conversion, because log entries are missing. Once the logs are truncated, a
+                // legacy replica would not notice the loss and would vote.
                 plan.problems.push(format!(
                     "the logs end at decree {held}, but have reached beyond {proved} ({PROGRESS_FILE}): let this library learn the rest"
                 ));
@@ -192,8 +194,8 @@ impl<'a> Conversion<'a> {
             }
         }
         if let Some(members) = &self.members {
-            // If the log has no record after the checkpoint, plan to write one. Otherwise a starting replica would conclude that its logs
-            // are lost, and wait for the other members.
+            // If the log has no record after the checkpoint, plan to write one. Otherwise a starting replica
+            // would conclude that its logs are lost, and wait for the other members.
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
             let lineage = self.new_lineage(members, history.start.accepted.decree());
@@ -210,14 +212,14 @@ impl<'a> Conversion<'a> {
         Ok(plan)
     }
 
-    /// Returns the lineage of the new set: its identity, and the sets that it was derived from. All member directories of the old set give
-    /// the same result. Returns `None` if the old set has no identity. The new members then agree on an identity, as those of a legacy set
-    /// do.
+    /// Returns the lineage of the new set: its identity, and the sets that it was derived from. All member
+    /// directories of the old set give the same result. Returns `None` if the old set has no identity. The
+    /// new members then agree on an identity, as those of a legacy set do.
     fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
         let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
-        // If no replica has started since the last conversion, go back to the set's previous identity first. Repeating a conversion then
-        // derives the same new identity.
+        // If no replica has started since the last conversion, go back to the set's previous identity first.
+        // Repeating a conversion then derives the same new identity.
         if let Some(last) = old.forks.pop_if(|_| is_unused) {
             old.set = last.parent;
         }
@@ -259,8 +261,9 @@ impl<'a> Conversion<'a> {
         plan.changes.push(Change::Cut { log, at: end.offset, bytes: end.size - end.offset, tail });
     }
 
-    /// Plans to replace the members in logged reconfigurations, which would otherwise bring the old members back when they are replayed.
-    /// `is_read` selects the logs that a restarting replica reads. Damage in other logs is ignored.
+    /// Plans to replace the members in logged reconfigurations, which would otherwise bring the old members
+    /// back when they are replayed. `is_read` selects the logs that a restarting replica reads. Damage in
+    /// other logs is ignored.
     fn plan_log_members(
         &self,
         logs: &[Decree],
@@ -304,8 +307,8 @@ impl<'a> Conversion<'a> {
             }
             if votes > 0 {
                 plan.changes.push(Change::Log { log: *log, votes });
-                // Rewriting this log would fail later, because records follow its damaged part. Report the problem now, before any file is
-                // changed.
+                // Rewriting this log would fail later, because records follow its damaged part. Report the
+                // problem now, before any file is changed.
                 if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&**self.disk, &path) {
                     plan.problems.push(error.to_string());
                 }
@@ -351,8 +354,8 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Makes the planned changes, then checks the result by reading the directory as a starting replica would. The caller holds the lock of
-    /// the directory.
+    /// Makes the planned changes, then checks the result by reading the directory as a starting replica
+    /// would. The caller holds the lock of the directory.
     ///
     /// # Errors
     /// When the disk fails, or a replica would not start with the expected history.
@@ -365,8 +368,9 @@ impl<'a> Conversion<'a> {
         if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
             && let Some(checkpoint) = start.checkpoint
         {
-            // Mark the checkpoint as copied from elsewhere, because it may be ahead of the logs. A replica accepts such a checkpoint only
-            // if it has this mark or if a data loss is recorded, and the code below removes the record of the loss [V7-21].
+            // Mark the checkpoint as copied from elsewhere, because it may be ahead of the logs. A replica
+            // accepts such a checkpoint only if it has this mark or if a data loss is recorded, and the code
+            // below removes the record of the loss [V7-21].
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         for change in &plan.changes {
@@ -382,7 +386,8 @@ impl<'a> Conversion<'a> {
                     self.write_first_record(&directory, member, version)?;
                 }
                 Change::Journal => recover_from_journal(disk, self.dir)?,
-                // The legacy guard file and the files that record a data loss are handled after all other changes.
+                // The legacy guard file and the files that record a data loss are handled after all other
+                // changes.
                 Change::Guard => {}
                 Change::OldSet(name) if LOSS_FILES.contains(name) => {}
                 Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
@@ -396,18 +401,19 @@ impl<'a> Conversion<'a> {
             disk.sync_dir(self.dir)?;
         }
         if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
-            // Earlier releases leave `relearn` set in the promise file even after the replica has fetched its missing log entries. Clear
-            // the field, because it would otherwise keep a legacy program from starting.
+            // Earlier releases leave `relearn` set in the promise file even after the replica has fetched its
+            // missing log entries. Clear the field, because it would otherwise keep a legacy program from
+            // starting.
             directory.finish_relearning()?;
         }
-        // Remove the files that record a data loss only after all other changes. If the conversion is interrupted, they keep the replica
-        // from voting in its old set.
+        // Remove the files that record a data loss only after all other changes. If the conversion is
+        // interrupted, they keep the replica from voting in its old set.
         if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
         self.check(plan).map_err(wrong_result)
     }
 
-    /// Writes the log entry in the checkpoint's header as the first record of the log. If that entry is only a placeholder with the empty
-    /// ballot, logs a promise instead.
+    /// Writes the log entry in the checkpoint's header as the first record of the log. If that entry is only
+    /// a placeholder with the empty ballot, logs a promise instead.
     fn write_first_record(
         &self,
         directory: &Directory,
@@ -434,8 +440,8 @@ impl<'a> Conversion<'a> {
 
     fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
         let Some(before) = &plan.before else {
-            // The conversion has only detached the directory from its journal, so check only that. It does not affect whether a replica can
-            // start from the other files.
+            // The conversion has only detached the directory from its journal, so check only that. It does
+            // not affect whether a replica can start from the other files.
             return require_equal(
                 "the use of a journal",
                 read_journal_mark(&**self.disk, self.dir)?.is_some(),
@@ -448,15 +454,15 @@ impl<'a> Conversion<'a> {
             require_equal("what has to be learned again", after.start.relearn, before.start.relearn)?;
             return after.require_same_as(before);
         };
-        // Simulate a start as each of the new members, because a replica treats a checkpoint that it wrote itself differently from one that
-        // another member wrote.
+        // Simulate a start as each of the new members, because a replica treats a checkpoint that it wrote
+        // itself differently from one that another member wrote.
         for node in members {
             let after = History::of_new_member(self.disk, self.dir, node.id)?;
             after.require_same_as(before)?;
             let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
             let sets = proposed.chain([&after.start.voting_configuration.members]);
-            // Skip empty member lists. A directory without a checkpoint or a logged reconfiguration gets its members from the caller at
-            // startup.
+            // Skip empty member lists. A directory without a checkpoint or a logged reconfiguration gets its
+            // members from the caller at startup.
             for set in sets.filter(|set| !set.nodes.is_empty() && self.log_members.is_empty()) {
                 require_members(set, members)?;
             }

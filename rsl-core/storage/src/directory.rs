@@ -68,8 +68,9 @@ fn journal_advice(error: &io::Error) -> &'static str {
     }
 }
 
-/// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1]. The path is used
-/// literally [HARD-59]. Slashes and backslashes in the id separate path components, as in the legacy library.
+/// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1].
+/// The path is used literally [HARD-59]. Slashes and backslashes in the id separate path components, as in
+/// the legacy library.
 ///
 /// # Errors
 /// When the member id cannot be part of a path [HARD-62].
@@ -82,7 +83,8 @@ pub fn data_directory(
         return Ok(working.to_owned());
     }
     let id = member.as_bytes();
-    // Refuse a colon on Windows, where it would make the id a separate path instead of a subdirectory, as in `C:x`.
+    // Refuse a colon on Windows, where it would make the id a separate path instead of a subdirectory, as in
+    // `C:x`.
     let is_refused = |byte: &u8| byte.is_ascii_control() || cfg!(windows) && *byte == b':';
     if id.is_empty() || id.iter().any(is_refused) {
         return Err(DirectoryError::MemberId(member));
@@ -115,8 +117,8 @@ pub(super) fn parent(path: &Path) -> &Path {
 /// Syncs the parent of a directory, because the directory may be new and its name not durable.
 pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.sync_dir(parent(path)) {
-        // If this process may not read the parent directory, it did not create the directory. Whoever did has synced the parent long ago,
-        // so the error can be ignored.
+        // If this process may not read the parent directory, it did not create the directory. Whoever did has
+        // synced the parent long ago, so the error can be ignored.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
@@ -125,14 +127,15 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
-    /// The disk that the directory was opened with. It is kept only if the field `disk` is [pinned](Disk::hold) to the open directory. This
-    /// disk resolves the path on every call, so it may reach a different directory than the pinned one.
+    /// The disk that the directory was opened with. It is kept only if the field `disk` is
+    /// [pinned](Disk::hold) to the open directory. This disk resolves the path on every call, so it may reach
+    /// a different directory than the pinned one.
     pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
     next_temp: AtomicU64,
-    /// Serializes changes to the promise file, to the guard file that keeps legacy programs from starting, and to the files that make the
-    /// guard necessary. Several threads make such changes.
+    /// Serializes changes to the promise file, to the guard file that keeps legacy programs from starting,
+    /// and to the files that make the guard necessary. Several threads make such changes.
     changing: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
@@ -148,8 +151,8 @@ impl std::fmt::Debug for Directory {
 }
 
 impl Directory {
-    /// Opens the data directory of a member [STOR-1]. Creates `working` and the member's subdirectory if they are
-    /// missing; the parent of `working` must exist [STOR-2].
+    /// Opens the data directory of a member [STOR-1]. Creates `working` and the member's subdirectory if they
+    /// are missing; the parent of `working` must exist [STOR-2].
     ///
     /// # Errors
     /// Like [`open`](Self::open), and when the member id cannot be part of a path [HARD-62].
@@ -162,7 +165,8 @@ impl Directory {
         Directory::open_after(disk, working, member, add_member_id, None)
     }
 
-    /// Like [`open_for`](Self::open_for). `earlier` holds the journal's contents, if the caller has already read them.
+    /// Like [`open_for`](Self::open_for). `earlier` holds the journal's contents, if the caller has already
+    /// read them.
     ///
     /// # Errors
     /// Like [`open_for`](Self::open_for).
@@ -183,9 +187,10 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Opens `path`: creates it and its `Temp` subdirectory if they are missing, takes the lock, and deletes the files in
-    /// `Temp` [STOR-2] [STOR-3]. If the replica used a [`Journal`](super::Journal) when it last ran, the entries that only the journal
-    /// contains are written to the log. The guard file, which keeps legacy programs from starting, is created or removed as needed.
+    /// Opens `path`: creates it and its `Temp` subdirectory if they are missing, takes the lock, and deletes
+    /// the files in `Temp` [STOR-2] [STOR-3]. If the replica used a [`Journal`](super::Journal) when it last
+    /// ran, the entries that only the journal contains are written to the log. The guard file, which keeps
+    /// legacy programs from starting, is created or removed as needed.
     ///
     /// # Errors
     /// When another replica uses the directory, the disk fails, or the journal cannot be read.
@@ -200,12 +205,13 @@ impl Directory {
     ) -> Result<Directory, DirectoryError> {
         let mut directory = Directory::lock(disk, path)?;
         let disk = &*directory.disk;
-        // First update the guard file, which keeps legacy programs from starting. It must be correct even if the next step fails because
-        // the journal is unreadable.
+        // First update the guard file, which keeps legacy programs from starting. It must be correct even if
+        // the next step fails because the journal is unreadable.
         guard::update(disk, path).map_err(failed(path))?;
         journal::recover(disk, path, earlier)
             .map_err(|source| DirectoryError::Journal { path: path.to_owned(), source })?;
-        // Without logs and checkpoints, the directory's name may not be durable: it is new, or its creator crashed before syncing it.
+        // Without logs and checkpoints, the directory's name may not be durable: it is new, or its creator
+        // crashed before syncing it.
         let listing = Listing::read(disk, path).map_err(failed(path))?;
         directory.is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
         if directory.is_new {
@@ -214,7 +220,8 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Locks the directory and prepares its `Temp` subdirectory. It does not replay the journal, so the logs may still lack entries.
+    /// Locks the directory and prepares its `Temp` subdirectory. It does not replay the journal, so the logs
+    /// may still lack entries.
     pub(super) fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         create_leaf(&*disk, path)?;
         let lock = disk.lock(path)?;
@@ -230,8 +237,8 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Keep the marker file `SIGN_FILE`. Without it, an earlier release would conclude that a legacy program has run in this
-            // directory.
+            // Keep the marker file `SIGN_FILE`. Without it, an earlier release would conclude that a legacy
+            // program has run in this directory.
             if entry.is_file
                 && entry.name != SIGN_FILE
                 && super::partial_copy::source_in(&entry.name).is_none()
@@ -268,8 +275,8 @@ impl Directory {
         change()
     }
 
-    /// Creates the guard file if a [`LegacyBarrier`](super::LegacyBarrier) forbids starting a legacy program here, and removes it
-    /// otherwise.
+    /// Creates the guard file if a [`LegacyBarrier`](super::LegacyBarrier) forbids starting a legacy program
+    /// here, and removes it otherwise.
     ///
     /// # Errors
     /// When the disk fails.
@@ -278,14 +285,16 @@ impl Directory {
         guard::update(&*self.disk, &self.path)
     }
 
-    /// Deletes the files that record a data loss. This prepares the directory for the first member of a new set.
+    /// Deletes the files that record a data loss. This prepares the directory for the first member of a new
+    /// set.
     pub(super) fn forget_loss(&self) -> io::Result<()> {
         self.forget(&LOSS_FILES)
     }
 
-    /// Deletes the files that describe the directory's log: how far it had reached (`progress.dat`), how far it was executed
-    /// (`execution.txt`), and what operators have ordered for it (`vouched`, `repairs.dat`). Call this when the directory no longer holds
-    /// that log. The member's log still counts as possibly incomplete, as in any empty directory.
+    /// Deletes the files that describe the directory's log: how far it had reached (`progress.dat`), how far
+    /// it was executed (`execution.txt`), and what operators have ordered for it (`vouched`, `repairs.dat`).
+    /// Call this when the directory no longer holds that log. The member's log still counts as possibly
+    /// incomplete, as in any empty directory.
     ///
     /// # Errors
     /// When the disk fails.
@@ -349,7 +358,8 @@ impl Directory {
         }
     }
 
-    /// Stores in `defunct.txt` the number of the newest configuration that is known to be obsolete [STOR-7] [HARD-51] [HARD-52].
+    /// Stores in `defunct.txt` the number of the newest configuration that is known to be
+    /// obsolete [STOR-7] [HARD-51] [HARD-52].
     ///
     /// # Errors
     /// When the disk fails. Then the file keeps the old number.
@@ -375,8 +385,9 @@ impl Directory {
         self.replace(PROMISE_FILE, &merged.encode())
     }
 
-    /// Records in the promise file that this replica must learn everything again before it votes. `None` clears that requirement. The value
-    /// comes from [`Engine::return_mark`](crate::engine::Engine::return_mark).
+    /// Records in the promise file that this replica must learn everything again before it votes. `None`
+    /// clears that requirement. The value comes from
+    /// [`Engine::return_mark`](crate::engine::Engine::return_mark).
     ///
     /// # Errors
     /// Like [`remember`](Self::remember).
@@ -387,7 +398,8 @@ impl Directory {
         self.remove_mark_if(|mark| Promise::lost_in(mark).is_some())
     }
 
-    /// Records in the promise file that the replica has fetched its missing votes. Call this once those votes are durable in the log.
+    /// Records in the promise file that the replica has fetched its missing votes. Call this once those votes
+    /// are durable in the log.
     ///
     /// # Errors
     /// Like [`remember`](Self::remember).
@@ -411,7 +423,8 @@ impl Directory {
         guard::update(&*self.disk, &self.path)
     }
 
-    /// Stores in the directory which journal the log uses from now on. Call this before the first log record is written.
+    /// Stores in the directory which journal the log uses from now on. Call this before the first log record
+    /// is written.
     ///
     /// # Errors
     /// When the disk fails.
@@ -473,8 +486,8 @@ impl Listing {
             match parsed {
                 Some(FileName::Log(decree)) => listing.logs.push(decree),
                 Some(FileName::Checkpoint(decree)) => listing.checkpoints.push(decree),
-                // A subdirectory that is named like a log or a checkpoint also counts as foreign, because the legacy library would mistake
-                // it for such a file.
+                // A subdirectory that is named like a log or a checkpoint also counts as foreign, because the
+                // legacy library would mistake it for such a file.
                 None if is_foreign(&entry.name) || FileName::parse(&entry.name).is_some() => {
                     listing.foreign.push(entry.name.clone());
                 }
@@ -492,15 +505,16 @@ impl Listing {
         FileName::Checkpoint(decree).to_string()
     }
 
-    /// Returns the names of the logs, the checkpoints, and the marker files that identify checkpoints copied from elsewhere.
+    /// Returns the names of the logs, the checkpoints, and the marker files that identify checkpoints copied
+    /// from elsewhere.
     pub fn history(&self) -> impl Iterator<Item = String> + '_ {
         let logs = self.logs.iter().copied().map(FileName::Log);
         let checkpoints = self.checkpoints.iter().copied().map(FileName::Checkpoint);
         logs.chain(checkpoints).map(|name| name.to_string()).chain(self.copy_marks().map(copy_mark))
     }
 
-    /// Returns the decrees of the checkpoints that are marked as copies. The mark means that a checkpoint was not produced from this
-    /// directory's logs, for example because it came from another member.
+    /// Returns the decrees of the checkpoints that are marked as copies. The mark means that a checkpoint was
+    /// not produced from this directory's logs, for example because it came from another member.
     pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
         self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
     }

@@ -1,15 +1,16 @@
 //! The file system operations that storage needs. Real and simulated disks implement them.
 //!
 //! Every implementation must provide this durability, and a simulated disk may lose everything else:
-//! - Bytes and sizes are durable after [`DiskFile::sync`] has returned. A power failure before that may keep any prefix of
-//!   the bytes appended since the last sync, down to a single byte, and any 512-byte pages of overwritten bytes.
-//! - A new name, a rename or a removal is durable after [`Disk::sync_dir`] of the directory with the (new) name has
-//!   returned. Before that, a power failure may leave the old or the new state. A rename is atomic.
-//! - A failed write or sync may have lost its bytes, and nothing reports that later. Reads return the bytes from the page
-//!   cache, in this and in later processes, and later syncs succeed without writing them. Only [`DiskFile::rewrite`]
-//!   makes them durable [HARD-63].
-//! - Names are different: a file system that cannot write names stops working. A successful directory sync therefore also
-//!   covers the names of an earlier, failed one.
+//! - Bytes and sizes are durable after [`DiskFile::sync`] has returned. A power failure before that may keep
+//!   any prefix of the bytes appended since the last sync, down to a single byte, and any 512-byte pages of
+//!   overwritten bytes.
+//! - A new name, a rename or a removal is durable after [`Disk::sync_dir`] of the directory with the (new)
+//!   name has returned. Before that, a power failure may leave the old or the new state. A rename is atomic.
+//! - A failed write or sync may have lost its bytes, and nothing reports that later. Reads return the bytes
+//!   from the page cache, in this and in later processes, and later syncs succeed without writing them. Only
+//!   [`DiskFile::rewrite`] makes them durable [HARD-63].
+//! - Names are different: a file system that cannot write names stops working. A successful directory sync
+//!   therefore also covers the names of an earlier, failed one.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +27,8 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// When the device fails. Some of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Like [`write_at`](Self::write_at), but bypasses the page cache if the system allows that. The bytes still need a sync.
+    /// Like [`write_at`](Self::write_at), but bypasses the page cache if the system allows that. The bytes
+    /// still need a sync.
     ///
     /// # Errors
     /// Like [`write_at`](Self::write_at).
@@ -42,8 +44,8 @@ pub trait DiskFile: ReadAt + Send + Sync {
         self.write_uncached(offset, &parts.concat())
     }
 
-    /// Releases the disk blocks of bytes that nobody reads again, if the file system supports that. The size stays, and the
-    /// contents of the range are undefined afterwards.
+    /// Releases the disk blocks of bytes that nobody reads again, if the file system supports that. The size
+    /// stays, and the contents of the range are undefined afterwards.
     fn discard(&self, offset: u64, length: u64) {
         let _ = (offset, length);
     }
@@ -54,17 +56,19 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// When the device fails.
     fn set_len(&self, size: u64) -> io::Result<()>;
 
-    /// Preallocates disk blocks up to the offset `end` without changing the file size, if the file system supports
-    /// that. Later writes are then cheaper. This is only a hint: if the disk is full, the write reports it.
-    /// Truncating the file releases the blocks after its end.
+    /// Preallocates disk blocks up to the offset `end` without changing the file size, if the file system
+    /// supports that. Later writes are then cheaper. This is only a hint: if the disk is full, the write
+    /// reports it. Truncating the file releases the blocks after its end.
     fn reserve(&self, end: u64) {
         let _ = end;
     }
 
-    /// Evicts the file from the page cache if the system allows that, so that later reads come from the device.
+    /// Evicts the file from the page cache if the system allows that, so that later reads come from the
+    /// device.
     fn leave_cache(&self) {}
 
-    /// Evicts the synced bytes before `end` from the page cache, because they are unlikely to be read. This is only a hint.
+    /// Evicts the synced bytes before `end` from the page cache, because they are unlikely to be read. This
+    /// is only a hint.
     fn leave_cache_before(&self, end: u64) {
         let _ = end;
     }
@@ -72,12 +76,14 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// Waits until all bytes and the file size are on stable storage.
     ///
     /// # Errors
-    /// When the device fails. The bytes written since the last sync may then be lost, even if a later sync succeeds.
+    /// When the device fails. The bytes written since the last sync may then be lost, even if a later sync
+    /// succeeds.
     fn sync(&self) -> io::Result<()>;
 
-    /// Makes the file's size and all bytes from the offset `from` onwards durable, even if an earlier write or sync of those bytes failed
-    /// in this or another process. Writes the same bytes again, then syncs [HARD-63]. No other thread or process may write meanwhile. The
-    /// modification time should stay the same, because it tells the age of the last record [XFER-32].
+    /// Makes the file's size and all bytes from the offset `from` onwards durable, even if an earlier write
+    /// or sync of those bytes failed in this or another process. Writes the same bytes again, then
+    /// syncs [HARD-63]. No other thread or process may write meanwhile. The modification time should stay the
+    /// same, because it tells the age of the last record [XFER-32].
     ///
     /// # Errors
     /// When the device fails. Then nothing is known to be durable; the contents are unchanged.
@@ -143,7 +149,8 @@ pub struct DirEntry {
 
 /// A guard that keeps a directory locked until the guard is dropped.
 pub trait DirLock: Send + Sync {
-    /// Checks what the locked path refers to now. A system that cannot check this reports that nothing has changed.
+    /// Checks what the locked path refers to now. A system that cannot check this reports that nothing has
+    /// changed.
     fn place(&self) -> LockPlace {
         LockPlace::Held
     }
@@ -213,7 +220,8 @@ pub trait Disk: Send + Sync {
     /// When the device fails.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file. Open handles stay usable. On some systems the name disappears only when they are closed.
+    /// Removes a file. Open handles stay usable. On some systems the name disappears only when they are
+    /// closed.
     ///
     /// # Errors
     /// `NotFound`, and errors of the device.
@@ -230,18 +238,19 @@ pub trait Disk: Send + Sync {
     /// Lists the names in a directory, in any order.
     ///
     /// # Errors
-    /// `NotFound`, and errors of the device. The call also fails if any one entry cannot be examined, so that the caller does not mistake
-    /// that file for a missing one [HARD-64].
+    /// `NotFound`, and errors of the device. The call also fails if any one entry cannot be examined, so that
+    /// the caller does not mistake that file for a missing one [HARD-64].
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// Creates a directory unless it exists. Its parent must exist. Its name is durable after a sync of the parent.
+    /// Creates a directory unless it exists. Its parent must exist. Its name is durable after a sync of the
+    /// parent.
     ///
     /// # Errors
     /// When the device fails.
     fn create_dir(&self, directory: &Path) -> io::Result<()>;
 
-    /// Waits until the names in a directory are on stable storage. On file systems that cannot sync directories, this is only a best
-    /// effort.
+    /// Waits until the names in a directory are on stable storage. On file systems that cannot sync
+    /// directories, this is only a best effort.
     ///
     /// # Errors
     /// When the device fails.
@@ -262,10 +271,12 @@ pub trait Disk: Send + Sync {
     /// When the lock is already held, or an error occurs during the attempt to take it.
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError>;
 
-    /// Returns a view of this disk that pins `directory`. Paths below it keep referring to the same directory, even after it is renamed,
-    /// its volume is detached, or the process changes its working directory. `None` if the disk does not support this.
+    /// Returns a view of this disk that pins `directory`. Paths below it keep referring to the same
+    /// directory, even after it is renamed, its volume is detached, or the process changes its working
+    /// directory. `None` if the disk does not support this.
     ///
-    /// On Windows the lock already keeps the directory in place, and the view waits for files that are in use.
+    /// On Windows the lock already keeps the directory in place, and the view waits for files that are in
+    /// use.
     fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
         let _ = directory;
         None
@@ -279,7 +290,8 @@ pub trait Disk: Send + Sync {
         std::fs::File::open(self.real_path(path))
     }
 
-    /// The path under which the operating system has this file now, for an application that opens the file itself.
+    /// The path under which the operating system has this file now, for an application that opens the file
+    /// itself.
     fn real_path(&self, path: &Path) -> std::path::PathBuf {
         path.to_owned()
     }

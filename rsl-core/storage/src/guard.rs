@@ -1,8 +1,10 @@
-//! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged votes.
+//! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged
+//! votes.
 //!
-//! A barrier is a condition that makes such a start unsafe. The file exists as long as [`LegacyBarrier::find`] reports a barrier. The file
-//! is persisted before a barrier is created, and deleted only after the removal of the last barrier is durable. At worst a crash leaves an
-//! unneeded guard file, which is deleted when the directory is next opened.
+//! A barrier is a condition that makes such a start unsafe. The file exists as long as
+//! [`LegacyBarrier::find`] reports a barrier. The file is persisted before a barrier is created, and deleted
+//! only after the removal of the last barrier is durable. At worst a crash leaves an unneeded guard file,
+//! which is deleted when the directory is next opened.
 
 use std::fmt;
 use std::io::{self, Seek as _};
@@ -17,21 +19,24 @@ use super::stored_state::StoredPosition;
 use crate::format::{DirectoryRecord, FileName, JOURNAL_FILE, LEGACY_GUARD_FILE};
 use crate::types::Decree;
 
-/// The text of the guard file, for an operator who wonders why the legacy program fails. Only the name of the file has an effect.
+/// The text of the guard file, for an operator who wonders why the legacy program fails. Only the name of the
+/// file has an effect.
 const TEXT: &[u8] =
     b"This file keeps the legacy library from starting here: it could lose or contradict acknowledged votes.\n\
     Do not delete it. `rsl check-upgrade DIR` says why it is here, and what removes it.\n";
 
-/// A reason why a legacy program must not start in a directory. The `Display` text also explains how to remove the barrier.
+/// A reason why a legacy program must not start in a directory. The `Display` text also explains how to
+/// remove the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LegacyBarrier {
     /// Some acknowledged log entries may exist only in a journal, which a legacy program cannot read.
     Journal,
-    /// The replica has yet to fetch entries that it may have lost, or the file that records such a loss is damaged.
+    /// The replica has yet to fetch entries that it may have lost, or the file that records such a loss is
+    /// damaged.
     Learning,
-    /// The newest checkpoint contains a log entry of protocol version 7. A legacy program would skip that checkpoint and start from an
-    /// older state.
+    /// The newest checkpoint contains a log entry of protocol version 7. A legacy program would skip that
+    /// checkpoint and start from an older state.
     LinkedCheckpoint(Decree),
     /// The set has non-voting members. A legacy program would count them for its majorities.
     NonVoting,
@@ -60,8 +65,9 @@ impl LegacyBarrier {
         LegacyBarrier::among(disk, dir, &Listing::read(disk, dir)?)
     }
 
-    /// Returns `NonVoting` if the logs show a configuration with non-voting members. The identity file also has a flag for such members,
-    /// but that flag is set only after this release of the library has run with that configuration.
+    /// Returns `NonVoting` if the logs show a configuration with non-voting members. The identity file also
+    /// has a flag for such members, but that flag is set only after this release of the library has run with
+    /// that configuration.
     #[must_use]
     pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
         let mut sets =
@@ -108,7 +114,8 @@ impl LegacyBarrier {
         Ok(None)
     }
 
-    /// Returns two messages for the operator: why a legacy program must not start here, and what to do about it.
+    /// Returns two messages for the operator: why a legacy program must not start here, and what to do about
+    /// it.
     #[must_use]
     pub const fn texts(self) -> (&'static str, &'static str) {
         match self {
@@ -147,28 +154,31 @@ impl fmt::Display for LegacyBarrier {
     }
 }
 
-/// Durably creates the guard file, which keeps a legacy program from starting. Call this before any change that makes the directory unsafe
-/// for such a program.
+/// Durably creates the guard file, which keeps a legacy program from starting. Call this before any change
+/// that makes the directory unsafe for such a program.
 pub(super) fn raise(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.open(&dir.join(LEGACY_GUARD_FILE), OpenMode::Create) {
-        // The guard file already exists. Sync the directory anyway, because the process that created the file may not have done so.
+        // The guard file already exists. Sync the directory anyway, because the process that created the file
+        // may not have done so.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         created => created?.write_at(0, TEXT)?,
     }
     disk.sync_dir(dir)
 }
 
-/// Creates the guard file, which keeps legacy programs from starting, if the directory is unsafe for them (see `LegacyBarrier`). Otherwise
-/// removes that file. The caller must ensure that the directory does not become unsafe during the call.
+/// Creates the guard file, which keeps legacy programs from starting, if the directory is unsafe for them
+/// (see `LegacyBarrier`). Otherwise removes that file. The caller must ensure that the directory does not
+/// become unsafe during the call.
 pub(super) fn update(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let listing = Listing::read(disk, dir)?;
-    // If one of the examined files is unreadable, neither create nor remove the guard file. The code that needs the unreadable file reports
-    // the error.
+    // If one of the examined files is unreadable, neither create nor remove the guard file. The code that
+    // needs the unreadable file reports the error.
     let Ok(barrier) = LegacyBarrier::among(disk, dir, &listing) else { return Ok(()) };
     match (barrier, listing.has(LEGACY_GUARD_FILE)) {
         (Some(_), false) => raise(disk, dir),
         (None, true) => {
-            // Sync first: an earlier process may have removed the file that required the guard, without making the removal durable.
+            // Sync first: an earlier process may have removed the file that required the guard, without
+            // making the removal durable.
             disk.sync_dir(dir)?;
             disk.remove(&dir.join(LEGACY_GUARD_FILE))?;
             disk.sync_dir(dir)

@@ -1,6 +1,6 @@
-//! Detects wrong fields in the header of a checkpoint. The header ends with the "next vote", which is the log entry that follows the
-//! checkpoint. The fields before it have no checksum. Therefore each field is compared with other data: the next vote with its checksum,
-//! the file, and the other checkpoints in the directory.
+//! Detects wrong fields in the header of a checkpoint. The header ends with the "next vote", which is the log
+//! entry that follows the checkpoint. The fields before it have no checksum. Therefore each field is compared
+//! with other data: the next vote with its checksum, the file, and the other checkpoints in the directory.
 //!
 //! | field | compared with | effect of a wrong bit that is not detected |
 //! |---|---|---|
@@ -27,8 +27,9 @@ use crate::format::CheckpointHeader;
 use crate::types::{Ballot, Decree, MemberSet, ProtocolVersion};
 use crate::wire::{CookieLimit, checksum, encode_member_set};
 
-/// How far a promised ballot may plausibly exceed the ballot of the log entry in a checkpoint's header. The value allows one election per
-/// second for half a year without a commit. Larger values would exhaust the 32 bits of a ballot.
+/// How far a promised ballot may plausibly exceed the ballot of the log entry in a checkpoint's header. The
+/// value allows one election per second for half a year without a commit. Larger values would exhaust the 32
+/// bits of a ballot.
 const FURTHEST_BALLOT: u32 = 1 << 24;
 
 /// Checks the header fields against each other. `body` is the size of the body in bytes.
@@ -36,7 +37,8 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
     let executed = header.executed;
     let vote = &header.next_vote;
-    // Only the first checkpoint of a new set, which a bootstrap writes, may lack the application's state [STOR-52].
+    // Only the first checkpoint of a new set, which a bootstrap writes, may lack the application's
+    // state [STOR-52].
     if !header.state_saved && (executed != Decree::ZERO || body != 0) {
         return wrong("state flag", format!("it says that there is no state after decree {executed}"));
     }
@@ -64,30 +66,34 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
     Ok(())
 }
 
-/// Returns the promised ballot in a damaged checkpoint header. If that ballot is implausibly high, returns the ballot of the log entry in
-/// the header instead.
+/// Returns the promised ballot in a damaged checkpoint header. If that ballot is implausibly high, returns
+/// the ballot of the log entry in the header instead.
 pub(super) fn believable_promise(header: &CheckpointHeader) -> Ballot {
     let next = header.next_vote.ballot();
     if header.promised.id.saturating_sub(next.id) > furthest(next) { next } else { header.promised }
 }
 
-/// Returns how far a promised ballot may plausibly exceed `next`, the ballot of the log entry in the checkpoint's header. The limit is
-/// higher if `next` is empty, as at the start of a configuration, because the number of earlier elections is then unknown.
+/// Returns how far a promised ballot may plausibly exceed `next`, the ballot of the log entry in the
+/// checkpoint's header. The limit is higher if `next` is empty, as at the start of a configuration, because
+/// the number of earlier elections is then unknown.
 fn furthest(next: Ballot) -> u32 {
     if next == Ballot::EMPTY { 1 << 31 } else { FURTHEST_BALLOT }
 }
 
-/// Returns whether the log entry in the checkpoint's header (`next_vote`) is a placeholder. A placeholder stands for the first decree of a
-/// new configuration that has committed nothing yet. It carries no configuration number [WIRE-92] [HARD-44].
+/// Returns whether the log entry in the checkpoint's header (`next_vote`) is a placeholder. A placeholder
+/// stands for the first decree of a new configuration that has committed nothing yet. It carries no
+/// configuration number [WIRE-92] [HARD-44].
 pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
     let vote = header.next_vote.header();
     vote.ballot == Ballot::EMPTY && vote.configuration == 0
 }
 
-/// Checks a header against the other checkpoints of its directory. `given` are the members that the caller supplies at startup.
+/// Checks a header against the other checkpoints of its directory. `given` are the members that the caller
+/// supplies at startup.
 ///
-/// An operator may have changed the members in one file on purpose, so two member lists indicate damage only if they differ in exactly one
-/// bit. Even a one-bit difference is accepted if `is_intended` finds the marker file; see [`intent_mark`].
+/// An operator may have changed the members in one file on purpose, so two member lists indicate damage only
+/// if they differ in exactly one bit. Even a one-bit difference is accepted if `is_intended` finds the marker
+/// file; see [`intent_mark`].
 pub(super) fn check_beside(
     header: &CheckpointHeader,
     others: &[CheckpointHeader],
@@ -139,8 +145,9 @@ pub(super) fn check_beside(
     )
 }
 
-/// Returns the name of the empty marker file which confirms that an operator chose this header's member list. Without the marker, a one-bit
-/// difference from another checkpoint's list counts as damage. The marker also covers later checkpoints with the same members.
+/// Returns the name of the empty marker file which confirms that an operator chose this header's member list.
+/// Without the marker, a one-bit difference from another checkpoint's list counts as damage. The marker also
+/// covers later checkpoints with the same members.
 pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     let mut bytes = BytesMut::new();
     encode_member_set(
@@ -153,9 +160,9 @@ pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     Some(format!("{:016x}.members", checksum(&bytes)))
 }
 
-/// Decides between two member lists that occur in equally many checkpoints, and returns true if `own` wins. The winner is the list that
-/// contains more of the member ids mentioned in `header`. If that is a tie too, the winner is the list that equals `given`, the list
-/// supplied at startup.
+/// Decides between two member lists that occur in equally many checkpoints, and returns true if `own` wins.
+/// The winner is the list that contains more of the member ids mentioned in `header`. If that is a tie too,
+/// the winner is the list that equals `given`, the list supplied at startup.
 fn is_likelier(
     own: &MemberSet,
     theirs: &MemberSet,
@@ -169,7 +176,8 @@ fn is_likelier(
     (known(own), is_given(own)) > (known(theirs), is_given(theirs))
 }
 
-/// Counts the bits that differ between the encoded member lists of two headers. Ports that only one of the two formats stores are ignored.
+/// Counts the bits that differ between the encoded member lists of two headers. Ports that only one of the
+/// two formats stores are ignored.
 pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
     // Version 3 stores the application's port in the place where later versions store the learn port.
     let same_layout = one.version.has_string_ids() == other.version.has_string_ids();

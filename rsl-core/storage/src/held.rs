@@ -1,4 +1,5 @@
-//! Accesses a directory through an open descriptor, so that it stays reachable even if its path later refers to something else [HARD-399].
+//! Accesses a directory through an open descriptor, so that it stays reachable even if its path later refers
+//! to something else [HARD-399].
 
 use std::fs::File;
 use std::io;
@@ -26,7 +27,8 @@ impl Held {
         Some(Held { path: path.to_owned(), directory: limits::open_reserved(|| File::open(path)).ok()? })
     }
 
-    /// Splits a path for calls such as `openat`: returns a directory descriptor, and the path relative to that directory.
+    /// Splits a path for calls such as `openat`: returns a directory descriptor, and the path relative to
+    /// that directory.
     fn find<'a>(&self, path: &'a Path) -> (BorrowedFd<'_>, &'a Path) {
         match path.strip_prefix(&self.path) {
             Ok(rest) if rest.as_os_str().is_empty() => (self.directory.as_fd(), Path::new(".")),
@@ -52,7 +54,8 @@ impl Disk for Held {
         OsDisk::adopt_unless_directory(self.open_with(path, flags)?, mode)
     }
 
-    /// Resolves `path` through `/proc/thread-self`. `/proc/self` would refer to the main thread, which may have exited.
+    /// Resolves `path` through `/proc/thread-self`. `/proc/self` would refer to the main thread, which may
+    /// have exited.
     fn real_path(&self, path: &Path) -> PathBuf {
         let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
         path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| through.join(rest))
@@ -101,7 +104,8 @@ impl Disk for Held {
         let Err(error) = fs::mkdirat(from, rest, Mode::from_raw_mode(0o777)) else { return Ok(()) };
         match fs::statat(from, rest, AtFlags::empty()) {
             Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => Ok(()),
-            // The path cannot be examined, so it may exist. Report this error instead of treating the path as missing [HARD-64].
+            // The path cannot be examined, so it may exist. Report this error instead of treating the path as
+            // missing [HARD-64].
             Err(unknown) if unknown != rustix::io::Errno::NOENT => Err(unknown.into()),
             _ => Err(error.into()),
         }

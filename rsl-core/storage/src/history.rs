@@ -1,5 +1,5 @@
-//! Describes the state and the log entries that a replica would restore at startup. A tool compares this description before and after it
-//! changes the directory.
+//! Describes the state and the log entries that a replica would restore at startup. A tool compares this
+//! description before and after it changes the directory.
 
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
@@ -32,7 +32,8 @@ pub(super) struct History {
     pub(super) saved_next: Option<Vote>,
     /// The protocol version in force. `None` in an empty directory.
     pub(super) version: Option<ProtocolVersion>,
-    /// A checksum over the loaded state and all later requests with their decrees. It includes requests that are not yet executed.
+    /// A checksum over the loaded state and all later requests with their decrees. It includes requests that
+    /// are not yet executed.
     contents: u64,
 }
 
@@ -47,8 +48,8 @@ impl History {
         History::read_with(disk, dir, &settings(member, ProtocolVersion::V6), Help::None, usable)
     }
 
-    /// Like [`read`](Self::read), for a replica that preallocates its log with zeroes. After a crash, any page of the last record in such a
-    /// log may be missing.
+    /// Like [`read`](Self::read), for a replica that preallocates its log with zeroes. After a crash, any
+    /// page of the last record in such a log may be missing.
     pub(super) fn read_over_zeroes(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -97,8 +98,8 @@ impl History {
         let saved =
             name.map(|name| CheckpointReader::open(&**disk, &name)).transpose().map_err(io::Error::other)?;
         let saved = saved.as_ref().map(CheckpointReader::header);
-        // If the log entries have protocol version 1 or 2, prefer the checkpoint's version. Versions 1 and 2 cannot store a list of
-        // members, so a conversion may have upgraded the checkpoint.
+        // If the log entries have protocol version 1 or 2, prefer the checkpoint's version. Versions 1 and 2
+        // cannot store a list of members, so a conversion may have upgraded the checkpoint.
         let version = version
             .filter(|version| version.has_configuration())
             .or(saved.map(|header| header.version))
@@ -107,7 +108,8 @@ impl History {
         Ok(History { start, notes: plan.notes, tail, saved_next, version, contents: sum.value() })
     }
 
-    /// Reads `dir` as the member that owns it would at startup, assuming that the application loads every intact checkpoint.
+    /// Reads `dir` as the member that owns it would at startup, assuming that the application loads every
+    /// intact checkpoint.
     pub(super) fn of_owner(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<History> {
         History::read(disk, dir, owner(&**disk, dir), &mut |_| true)
     }
@@ -134,8 +136,8 @@ impl History {
         require_equal("the checksum of state and requests", self.contents, before.contents)
     }
 
-    /// Fails unless this directory restores the same state and the same requests as those in `before`, and its log ends at the same
-    /// position.
+    /// Fails unless this directory restores the same state and the same requests as those in `before`, and
+    /// its log ends at the same position.
     pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
         let now = &self.start;
         let then = &before.start;
@@ -144,8 +146,8 @@ impl History {
         self.require_contents_of(before)
     }
 
-    /// Returns an error message if the replay stopped before the end of the history in the files. A new set must not be created from such
-    /// files, because no other member is left to supply the remaining entries.
+    /// Returns an error message if the replay stopped before the end of the history in the files. A new set
+    /// must not be created from such files, because no other member is left to supply the remaining entries.
     pub(super) fn unreached(&self) -> Option<String> {
         let holds_more = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),
@@ -168,7 +170,8 @@ pub(super) fn require_equal<T: PartialEq + std::fmt::Debug>(
     Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what} is {found:?} instead of {meant:?}")))
 }
 
-/// Wraps `error` to tell the operator that the files just written have failed verification and must not be used.
+/// Wraps `error` to tell the operator that the files just written have failed verification and must not be
+/// used.
 pub(super) fn wrong_result(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the result must not be used: {error}"))
 }
@@ -194,8 +197,8 @@ pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSet
     RestoreSettings {
         member,
         version,
-        // Act as if initial members were given. An empty list is enough, because the members do not affect which state and log entries are
-        // restored.
+        // Act as if initial members were given. An empty list is enough, because the members do not affect
+        // which state and log entries are restored.
         initial_members: Some(Arc::default()),
         retention: Retention::default(),
         refuse_damaged_tail: false,
@@ -215,7 +218,8 @@ pub(super) fn checksum_of(reader: &mut dyn Read) -> io::Result<Checksum> {
     }
 }
 
-/// A stand-in for the application during a simulated start. It only computes a checksum of the state and the requests that it receives.
+/// A stand-in for the application during a simulated start. It only computes a checksum of the state and the
+/// requests that it receives.
 struct Recorder<'a> {
     usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool,
     sum: Checksum,

@@ -1,4 +1,5 @@
-//! The files of a replica: the log and its index, checkpoints, restart and retention. Everything works on any [`Disk`].
+//! The files of a replica: the log and its index, checkpoints, restart and retention. Everything works on any
+//! [`Disk`].
 //!
 //! # Files
 //!
@@ -57,7 +58,8 @@
 //! | `clean-up` | [`Directory::retain_from`] |
 
 #![forbid(unsafe_code)]
-#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+// They panic if the output is closed or the disk is full [HARD-581].
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod aside;
 mod checkpoint_reader;

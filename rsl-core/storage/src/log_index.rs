@@ -1,5 +1,5 @@
-//! An index of the file offset of each log entry. It is shared by the log writer, the server on the learn port, and the code that reads
-//! committed entries back from disk [STOR-27] [STOR-28].
+//! An index of the file offset of each log entry. It is shared by the log writer, the server on the learn
+//! port, and the code that reads committed entries back from disk [STOR-27] [STOR-28].
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,13 +12,14 @@ use crate::format::{FaultReason, FileName, LogFault, LogScanner, Record, Step};
 use crate::types::Decree;
 use crate::wire::Vote;
 
-/// An index of the log files that other members can fetch. Any thread may read the index; only the log writer adds to it.
+/// An index of the log files that other members can fetch. Any thread may read the index; only the log writer
+/// adds to it.
 #[derive(Debug)]
 pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
-    /// The logs that precede `files`, or `None` if older logs are not served [XFER-54]. They are read only for members that are catching
-    /// up, and may be deleted at any time. Lock this mutex after `files`.
+    /// The logs that precede `files`, or `None` if older logs are not served [XFER-54]. They are read only
+    /// for members that are catching up, and may be deleted at any time. Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// Members that are catching up must start fetching the log after this decree; see `serve_after`.
     unserved: OnceLock<Decree>,
@@ -89,7 +90,8 @@ impl IndexedLog {
         IndexedLog { name, file, first: Decree::ZERO, offsets: Vec::new(), end: 0 }
     }
 
-    /// Adds a vote record. Returns false if its decree does not follow the decree of the previous record [STOR-17].
+    /// Adds a vote record. Returns false if its decree does not follow the decree of the previous
+    /// record [STOR-17].
     #[must_use]
     pub fn note(&mut self, decree: Decree, offset: u64) -> bool {
         match self.last() {
@@ -108,7 +110,8 @@ impl IndexedLog {
         true
     }
 
-    /// Removes `decree` and all later decrees from the index, because a linked (pipelined) vote has replaced their votes [V7-21].
+    /// Removes `decree` and all later decrees from the index, because a linked (pipelined) vote has replaced
+    /// their votes [V7-21].
     pub(super) fn cut(&mut self, decree: Decree) {
         let kept = decree.0.saturating_sub(self.first.0);
         self.offsets.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
@@ -173,7 +176,8 @@ impl std::fmt::Debug for Segment {
     }
 }
 
-/// Why a chosen vote could not be read from the log. The log is damaged, so the promises stored in it cannot be trusted either [HARD-376].
+/// Why a chosen vote could not be read from the log. The log is damaged, so the promises stored in it cannot
+/// be trusted either [HARD-376].
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {fault}", path.display())]
 pub struct ReadBackError {
@@ -196,8 +200,8 @@ impl LogIndex {
         }
     }
 
-    /// Stops serving the votes up to `copied`, the decree of a checkpoint copied from another member. Those votes may never have been
-    /// chosen, but a member that fetched them would treat them as chosen [V7-18].
+    /// Stops serving the votes up to `copied`, the decree of a checkpoint copied from another member. Those
+    /// votes may never have been chosen, but a member that fetched them would treat them as chosen [V7-18].
     pub(super) fn serve_after(&self, copied: Decree) {
         self.unserved.get_or_init(|| copied);
     }
@@ -228,15 +232,16 @@ impl LogIndex {
         self.older().iter().flatten().map(IndexedLog::info).collect()
     }
 
-    /// Stops serving the older log `through`, which is deleted or damaged. The logs before it are dropped too, because a gap follows them.
+    /// Stops serving the older log `through`, which is deleted or damaged. The logs before it are dropped
+    /// too, because a gap follows them.
     pub fn drop_older(&self, through: Decree) {
         if let Some(older) = self.older().as_mut() {
             older.retain(|log| log.name > through);
         }
     }
 
-    /// The first decree that another member can fetch from these logs. `None` if there are no votes, or if serving older logs is not
-    /// enabled.
+    /// The first decree that another member can fetch from these logs. `None` if there are no votes, or if
+    /// serving older logs is not enabled.
     pub fn first_served(&self) -> Option<Decree> {
         let files = self.read();
         let older = self.older();
@@ -260,8 +265,8 @@ impl LogIndex {
         self.read().iter().map(IndexedLog::info).collect()
     }
 
-    /// Returns the name of the oldest log file that must be kept. That file and all later ones may still be read, to execute entries or to
-    /// serve members that are catching up.
+    /// Returns the name of the oldest log file that must be kept. That file and all later ones may still be
+    /// read, to execute entries or to serve members that are catching up.
     pub fn oldest(&self) -> Decree {
         self.read().front().map_or(Decree::ZERO, |log| log.name)
     }
@@ -297,8 +302,8 @@ impl LogIndex {
         files.push_back(log);
     }
 
-    /// Adds newly durable records of the newest log file to the index. `votes` holds the decree and offset of each vote, and `end` is the
-    /// offset after the last record.
+    /// Adds newly durable records of the newest log file to the index. `votes` holds the decree and offset of
+    /// each vote, and `end` is the offset after the last record.
     pub(super) fn commit(&self, votes: &[(Decree, u64)], end: u64) {
         let mut files = self.write();
         let log = files.back_mut().expect("the file that is written is in the index");
@@ -311,11 +316,12 @@ impl LogIndex {
         log.end = end;
     }
 
-    /// Returns the log ranges to send in reply to a FetchVotes request for `decree`. The result is empty if there is nothing to send
-    /// [WIRE-35] [XFER-3] [HARD-61].
+    /// Returns the log ranges to send in reply to a FetchVotes request for `decree`. The result is empty if
+    /// there is nothing to send [WIRE-35] [XFER-3] [HARD-61].
     ///
-    /// The reply starts in the oldest file with a vote for `decree`, at that file's last vote for `decree`. It never starts at a vote that
-    /// was replaced. It continues through all later files, and stops early if a file cannot be opened.
+    /// The reply starts in the oldest file with a vote for `decree`, at that file's last vote for `decree`.
+    /// It never starts at a vote that was replaced. It continues through all later files, and stops early if
+    /// a file cannot be opened.
     #[must_use]
     pub fn segments(&self, decree: Decree) -> Vec<Segment> {
         let open = |(log, place): (LogFile, Place)| {
@@ -325,7 +331,8 @@ impl LogIndex {
         self.find(decree).into_iter().map_while(open).collect()
     }
 
-    /// Like [`segments`](Self::segments), but returns only the paths and byte ranges. The caller opens each file when it needs that file.
+    /// Like [`segments`](Self::segments), but returns only the paths and byte ranges. The caller opens each
+    /// file when it needs that file.
     pub fn places(&self, decree: Decree) -> impl Iterator<Item = Place> + use<> {
         self.find(decree).into_iter().map(|(_, place)| place)
     }
@@ -334,8 +341,8 @@ impl LogIndex {
         let needed = self.read();
         let older = self.older();
         let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
-        // A later log file replaces this file's votes if the later file's first decree is below this file's last decree. This happens only
-        // with the linked votes of protocol version 7 [V7-21].
+        // A later log file replaces this file's votes if the later file's first decree is below this file's
+        // last decree. This happens only with the linked votes of protocol version 7 [V7-21].
         let is_replaced = |at: usize, last| {
             files
                 .iter()
@@ -361,8 +368,8 @@ impl LogIndex {
             .collect()
     }
 
-    /// Reads the latest accepted vote of each decree, starting at `from`. Returns as many votes as fit in `max_bytes`, but at least one.
-    /// The result is empty if `from` is not in the index.
+    /// Reads the latest accepted vote of each decree, starting at `from`. Returns as many votes as fit in
+    /// `max_bytes`, but at least one. The result is empty if `from` is not in the index.
     ///
     /// # Errors
     /// When a record cannot be read or is damaged [HARD-376].
@@ -392,7 +399,8 @@ impl LogIndex {
         Ok(votes)
     }
 
-    /// Locates consecutive votes in one file, beginning at `decree`. Stops before the first vote that a later file replaces [V7-21].
+    /// Locates consecutive votes in one file, beginning at `decree`. Stops before the first vote that a later
+    /// file replaces [V7-21].
     fn run_from(&self, decree: Decree) -> Option<Run> {
         let files = self.read();
         let mut count = LONGEST_RUN;
@@ -409,8 +417,8 @@ impl LogIndex {
         None
     }
 
-    /// Removes the logs before `serve_from` from the index. If older logs are served, members that are catching up can still read the
-    /// removed logs. The newest log always stays [STOR-57].
+    /// Removes the logs before `serve_from` from the index. If older logs are served, members that are
+    /// catching up can still read the removed logs. The newest log always stays [STOR-57].
     pub fn trim(&self, serve_from: Decree) {
         let mut files = self.write();
         let mut older = self.older();

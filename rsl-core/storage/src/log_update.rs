@@ -1,5 +1,5 @@
-//! Edits log files while no replica uses them. It can truncate a log after its last record or, for debugging, replace the member lists in
-//! logged reconfigurations [STOR-74].
+//! Edits log files while no replica uses them. It can truncate a log after its last record or, for debugging,
+//! replace the member lists in logged reconfigurations [STOR-74].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -82,19 +82,20 @@ fn scan(
             Err(fault) => return Err(LogUpdateError::Damaged { path: path.to_owned(), fault }),
         }
     };
-    // Complete records after the damage must not be removed. They tell a starting replica which log entries it must fetch again before it
-    // votes.
+    // Complete records after the damage must not be removed. They tell a starting replica which log entries
+    // it must fetch again before it votes.
     if end.tail != Tail::Zeros && scanner.find_from(end.offset + PAGE, |_, _| Some(()))?.is_some() {
         return Err(LogUpdateError::RecordsFollow { path: path.to_owned(), offset: end.offset });
     }
     Ok(end)
 }
 
-/// Truncates a log durably after its last record [DEC-20]. This removes zeroes, an incomplete page or a torn record. Returns the number of
-/// removed bytes.
+/// Truncates a log durably after its last record [DEC-20]. This removes zeroes, an incomplete page or a torn
+/// record. Returns the number of removed bytes.
 ///
 /// # Errors
-/// When the disk fails or the log is damaged. A damaged last record is also an error, because it may have been acknowledged [HARD-34].
+/// When the disk fails or the log is damaged. A damaged last record is also an error, because it may have
+/// been acknowledged [HARD-34].
 pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
     let end = log_end(disk, path)?;
     if let Tail::Damaged(_) = end.tail {
@@ -102,16 +103,16 @@ pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
     }
     let file = disk.open(path, OpenMode::Write)?;
     file.set_len(end.offset)?;
-    // Rewrite the file to make it durable. A replica's failed write, or an earlier call of this function, may have left bytes that are only
-    // in the page cache [HARD-63].
+    // Rewrite the file to make it durable. A replica's failed write, or an earlier call of this function, may
+    // have left bytes that are only in the page cache [HARD-63].
     file.rewrite(0)?;
     Ok(end.size - end.offset)
 }
 
-/// Rewrites one log file with different member lists, and returns the number of changed votes. `members` maps the decrees of
-/// reconfiguration votes to their new lists. Those votes keep their cookies. All other votes are copied unchanged, other records are
-/// re-encoded, and any tolerated bytes after the last record are dropped [STOR-74]. The new file has a temporary name until it is
-/// complete [HARD-58].
+/// Rewrites one log file with different member lists, and returns the number of changed votes. `members` maps
+/// the decrees of reconfiguration votes to their new lists. Those votes keep their cookies. All other votes
+/// are copied unchanged, other records are re-encoded, and any tolerated bytes after the last record are
+/// dropped [STOR-74]. The new file has a temporary name until it is complete [HARD-58].
 ///
 /// # Errors
 /// When the log is damaged, the members cannot be used, or the disk fails. The log then stays unchanged.
@@ -156,9 +157,10 @@ pub fn update_log(
     Ok(changed)
 }
 
-/// Returns a copy of a reconfiguration vote, with the member list replaced by `members` and a new checksum. The relinquish flag is cleared.
-/// The header's `payload` is kept only if the vote is linked to its predecessor. The change does not break the link from the next vote,
-/// because that vote belongs to another configuration [V7-9] [V7-19].
+/// Returns a copy of a reconfiguration vote, with the member list replaced by `members` and a new checksum.
+/// The relinquish flag is cleared. The header's `payload` is kept only if the vote is linked to its
+/// predecessor. The change does not break the link from the next vote, because that vote belongs to another
+/// configuration [V7-9] [V7-19].
 pub(super) fn with_members(vote: &Vote, members: &MemberSet) -> Result<Vote, LogUpdateError> {
     let members = vote.reconfiguration().cloned().unwrap_or_default().succeeded_by(members.nodes.clone());
     let version = vote.version();

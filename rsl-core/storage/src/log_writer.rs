@@ -22,10 +22,11 @@ pub struct LogWriteError {
     pub reason: String,
 }
 
-/// The log that a running replica appends to. [`LogWriter`] writes log files; other record stores can implement this trait instead.
+/// The log that a running replica appends to. [`LogWriter`] writes log files; other record stores can
+/// implement this trait instead.
 pub trait AppendLog: std::fmt::Debug + Send {
-    /// Adds a record to the next write. With `new_log`, the record starts the log of that decree. The record is not durable before
-    /// [`flush`](Self::flush).
+    /// Adds a record to the next write. With `new_log`, the record starts the log of that decree. The record
+    /// is not durable before [`flush`](Self::flush).
     ///
     /// # Errors
     /// When the record cannot be encoded, or an earlier write failed.
@@ -37,8 +38,9 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// When the storage fails. The failure is final: all further writes are refused [PROTO-30].
     fn flush(&mut self) -> Result<(), LogWriteError>;
 
-    /// Writes all appended records without a sync, and relies on the journal to make them durable. Call [`journaled`](Self::journaled) once
-    /// the journal has committed. The default implementation ignores the journal and calls `flush`.
+    /// Writes all appended records without a sync, and relies on the journal to make them durable. Call
+    /// [`journaled`](Self::journaled) once the journal has committed. The default implementation ignores the
+    /// journal and calls `flush`.
     ///
     /// # Errors
     /// Like [`flush`](Self::flush).
@@ -47,7 +49,8 @@ pub trait AppendLog: std::fmt::Debug + Send {
         self.flush()
     }
 
-    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has committed them all.
+    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has
+    /// committed them all.
     fn journaled(&mut self) {}
 
     /// Leaves the log in the form that a restarting replica expects. Called after the last write.
@@ -81,9 +84,9 @@ impl AppendLog for LogWriter {
 
 /// Appends records to the newest log file. One thread owns it.
 ///
-/// A log file ends with its last record [STOR-10], unless the records are written over preallocated zeroes [DEC-20]. In that case each
-/// record is written and synced alone. So if complete records follow a damaged record, the damage is not a torn write, just as in a log
-/// without zeroes.
+/// A log file ends with its last record [STOR-10], unless the records are written over preallocated
+/// zeroes [DEC-20]. In that case each record is written and synced alone. So if complete records follow a
+/// damaged record, the damage is not a torn write, just as in a log without zeroes.
 pub struct LogWriter {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -92,8 +95,8 @@ pub struct LogWriter {
     name: Decree,
     /// The end of the durable records in `file`, a multiple of 512 [STOR-81].
     end: u64,
-    /// Whether the file may be truncated to `end` after a failed write. This is false only when the legacy library is simulated and is
-    /// overwriting older records that follow `end` [HARD-371].
+    /// Whether the file may be truncated to `end` after a failed write. This is false only when the legacy
+    /// library is simulated and is overwriting older records that follow `end` [HARD-371].
     can_cut: bool,
     /// A handle to `file` that is set while the file's newest records are durable only in a journal.
     journaled_file: Option<Arc<JournaledLog>>,
@@ -103,24 +106,26 @@ pub struct LogWriter {
     waiting: usize,
     /// Whether the last appended record is a linked vote, which is a vote that identifies its predecessor.
     ends_linked: bool,
-    /// The writes that are waiting for the journal to commit them. Each element lists the decree and offset of every vote in one write,
-    /// followed by that write's end offset.
+    /// The writes that are waiting for the journal to commit them. Each element lists the decree and offset
+    /// of every vote in one write, followed by that write's end offset.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
     spare: (RecordBuffers, Vec<(Decree, u64)>),
     failed: Option<LogWriteError>,
 }
 
-/// The maximum number of bytes written to the log between two syncs. A restart rewrites this many bytes at the end of the newest log, to
-/// make sure that they are durable [HARD-63]. The value exceeds the longest batch of requests, so that one sync is enough for a batch.
+/// The maximum number of bytes written to the log between two syncs. A restart rewrites this many bytes at
+/// the end of the newest log, to make sure that they are durable [HARD-63]. The value exceeds the longest
+/// batch of requests, so that one sync is enough for a batch.
 pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
 
-/// The minimum number of bytes at the end of a log that stay in the page cache, for members that are slightly behind. Older bytes are
-/// evicted, because writing into recently freed pages is much faster. Eviction also leaves room in the cache for the service's own files.
+/// The minimum number of bytes at the end of a log that stay in the page cache, for members that are slightly
+/// behind. Older bytes are evicted, because writing into recently freed pages is much faster. Eviction also
+/// leaves room in the cache for the service's own files.
 const CACHED: u64 = 4 * 1024 * 1024;
 
-/// The maximum number of pending records that are written one by one over preallocated zeroes, each with its own sync. With more records,
-/// appending them all at once is faster.
+/// The maximum number of pending records that are written one by one over preallocated zeroes, each with its
+/// own sync. With more records, appending them all at once is faster.
 const MOST_ALONE: usize = 8;
 
 /// The largest buffer that is kept for reuse after a flush.
@@ -137,7 +142,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Appends the records of `next` to this batch. Returns false, and appends nothing, if `next` starts a new log file.
+    /// Appends the records of `next` to this batch. Returns false, and appends nothing, if `next` starts a
+    /// new log file.
     fn take_in(&mut self, next: &Batch) -> bool {
         if next.new_log.is_some() {
             return false;
@@ -160,8 +166,8 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    /// Creates a writer that appends to the newest file of `index`. The index must have at least one file. `zeroes_ahead` is the number of
-    /// bytes that [`Preallocation`] zeroes at a time; 0 means none.
+    /// Creates a writer that appends to the newest file of `index`. The index must have at least one file.
+    /// `zeroes_ahead` is the number of bytes that [`Preallocation`] zeroes at a time; 0 means none.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, index: LogIndex, newest: &IndexedLog, zeroes_ahead: usize) -> LogWriter {
         let file = newest.open_file();
@@ -194,8 +200,8 @@ impl LogWriter {
         self.directory.join(FileName::Log(name).to_string())
     }
 
-    /// Adds a record to the next write. With `new_log`, the record starts the log file of that decree [STOR-23]
-    /// [STOR-83]. The record is not durable before [`flush`](Self::flush).
+    /// Adds a record to the next write. With `new_log`, the record starts the log file of that
+    /// decree [STOR-23] [STOR-83]. The record is not durable before [`flush`](Self::flush).
     ///
     /// # Errors
     /// When the record cannot be encoded, or an earlier write failed.
@@ -225,8 +231,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Makes all appended records durable. Writes and syncs each file once, in order, and syncs the directory if a
-    /// file is new [STOR-19] [HARD-50]. When this returns, the index contains the records.
+    /// Makes all appended records durable. Writes and syncs each file once, in order, and syncs the directory
+    /// if a file is new [STOR-19] [HARD-50]. When this returns, the index contains the records.
     ///
     /// # Errors
     /// When the disk fails. The failure is final: the writer refuses all further writes [PROTO-30].
@@ -256,9 +262,9 @@ impl LogWriter {
         std::mem::take(&mut self.pending)
     }
 
-    /// Releases the preallocated space after the records, so that the newest file also has the form that a legacy replica expects. Call it
-    /// after the last write. Nothing is released if an earlier write has failed. Once this call succeeds, the log no longer depends on the
-    /// journal.
+    /// Releases the preallocated space after the records, so that the newest file also has the form that a
+    /// legacy replica expects. Call it after the last write. Nothing is released if an earlier write has
+    /// failed. Once this call succeeds, the log no longer depends on the journal.
     ///
     /// # Errors
     /// When the disk fails.
@@ -276,8 +282,9 @@ impl LogWriter {
         self.preallocation.release(&*self.file, self.end)
     }
 
-    /// Writes all appended records without a sync, and adds them to the journal's next block. If the records start a new log file, this
-    /// call makes that file durable. Call [`journaled`](Self::journaled) once the journal has committed the block.
+    /// Writes all appended records without a sync, and adds them to the journal's next block. If the records
+    /// start a new log file, this call makes that file durable. Call [`journaled`](Self::journaled) once the
+    /// journal has committed the block.
     ///
     /// # Errors
     /// Like [`flush`](Self::flush).
@@ -321,22 +328,24 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has committed them all.
+    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has
+    /// committed them all.
     pub fn journaled(&mut self) {
         for (votes, end) in std::mem::take(&mut self.unpublished) {
             self.index.commit(&votes, end);
         }
     }
 
-    /// Makes this member preallocate log space at different log entries than its peers, so that they do not all wait for zeroing at once.
+    /// Makes this member preallocate log space at different log entries than its peers, so that they do not
+    /// all wait for zeroing at once.
     pub(crate) fn staggered(mut self, member: crate::types::MemberId) -> LogWriter {
         self.preallocation.stagger(member);
         self
     }
 
-    /// Stops preallocating zeroes, which save no time when a journal is used. Also removes the zeroes written at startup, because a power
-    /// failure could leave a hole in the log if several unsynced records had been written over them. If the removal fails, the next write
-    /// fails too.
+    /// Stops preallocating zeroes, which save no time when a journal is used. Also removes the zeroes written
+    /// at startup, because a power failure could leave a hole in the log if several unsynced records had been
+    /// written over them. If the removal fails, the next write fails too.
     pub fn without_zeroes(&mut self) {
         if let Err(error) = self.preallocation.release(&*self.file, self.end) {
             self.fail(self.name, &error);
@@ -359,8 +368,8 @@ impl LogWriter {
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
         let sync_after = |written: std::io::Result<()>| {
-            // Remove a partly written record, which would prevent a legacy replica from starting on this directory [HARD-33]. This is best
-            // effort: the file is also truncated at the next start.
+            // Remove a partly written record, which would prevent a legacy replica from starting on this
+            // directory [HARD-33]. This is best effort: the file is also truncated at the next start.
             if written.is_err() && (self.can_cut || created.is_some()) {
                 let _ = file.set_len(start).and_then(|()| file.sync());
             }
@@ -421,8 +430,8 @@ impl Drop for LogWriter {
     }
 }
 
-/// Creates a log file. An empty file that a crash left behind is reused. A file with records is never overwritten
-/// [HARD-371].
+/// Creates a log file. An empty file that a crash left behind is reused. A file with records is never
+/// overwritten [HARD-371].
 pub(super) fn create_log(disk: &dyn Disk, path: &std::path::Path) -> std::io::Result<Arc<dyn DiskFile>> {
     match disk.open(path, OpenMode::Create) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {

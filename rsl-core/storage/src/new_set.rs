@@ -1,7 +1,9 @@
-//! Creates a new replica set from the surviving directories of an old set: `rsl recover` and `rsl convert --members`.
+//! Creates a new replica set from the surviving directories of an old set: `rsl recover` and
+//! `rsl convert --members`.
 //!
-//! Recovery modifies no existing record. It appends the records that a newly elected primary would log to change the members. So the links
-//! between votes stay valid, and the new configuration number invalidates all old promises, even on legacy members.
+//! Recovery modifies no existing record. It appends the records that a newly elected primary would log to
+//! change the members. So the links between votes stay valid, and the new configuration number invalidates
+//! all old promises, even on legacy members.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,8 +43,8 @@ impl Survivor {
             return Err(io::Error::other("the newest records are only in the journal"));
         }
         let member = owner(&**disk, path);
-        // The files do not record whether the log was preallocated with zeroes, so try to read it first as an ordinary log and then as a
-        // preallocated one.
+        // The files do not record whether the log was preallocated with zeroes, so try to read it first as an
+        // ordinary log and then as a preallocated one.
         let history = History::read(disk, path, member, usable)
             .or_else(|error| History::read_over_zeroes(disk, path, member, usable).map_err(|_| error))?;
         Ok(Survivor { path: path.to_owned(), history })
@@ -62,16 +64,17 @@ impl Survivor {
 
     /// Selects the surviving member directory that holds every chosen vote found in any of `survivors`.
     ///
-    /// Executed decrees are always chosen. So a directory qualifies if it has the highest executed decree, or if its votes continue from
-    /// the state at that decree. All qualifying directories are in the same configuration, so their ballots can be compared. The one with
-    /// the newest vote wins, as in an election [V7-16].
+    /// Executed decrees are always chosen. So a directory qualifies if it has the highest executed decree, or
+    /// if its votes continue from the state at that decree. All qualifying directories are in the same
+    /// configuration, so their ballots can be compared. The one with the newest vote wins, as in an
+    /// election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
         let chosen = survivors.iter().map(|one| one.start().executed).max()?;
         let next = chosen.next();
         let furthest = survivors.iter().filter(|one| one.start().executed == chosen).map(|one| &one.history);
-        // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another member, the log may hold a stale vote
-        // from a deposed primary instead.
+        // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another member,
+        // the log may hold a stale vote from a deposed primary instead.
         let successors: Vec<&Vote> = furthest
             .filter_map(|one| {
                 one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
@@ -96,12 +99,14 @@ impl Survivor {
         self.history.unreached().or(unusable.map(|error| error.to_string()))
     }
 
-    /// Creates the directory `to` for a member of a new set, and verifies it as a starting replica would. The result is the same for all
-    /// members. Every vote in this surviving directory is treated as committed, and one extra decree changes the members. Files of versions
-    /// 1 and 2 hold no member list, so for them the list must be supplied at startup.
+    /// Creates the directory `to` for a member of a new set, and verifies it as a starting replica would. The
+    /// result is the same for all members. Every vote in this surviving directory is treated as committed,
+    /// and one extra decree changes the members. Files of versions 1 and 2 hold no member list, so for them
+    /// the list must be supplied at startup.
     ///
     /// # Errors
-    /// When the disk fails, the verification fails, or (as `InvalidInput`) [`problem`](Self::problem) finds a problem.
+    /// When the disk fails, the verification fails, or (as `InvalidInput`) [`problem`](Self::problem) finds a
+    /// problem.
     pub fn make_member(&self, disk: &Arc<dyn Disk>, to: &Path, members: &[Node]) -> io::Result<()> {
         if let Some(problem) = self.problem(members) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
@@ -127,8 +132,9 @@ impl Survivor {
             .map_err(wrong_result)
     }
 
-    /// Durably copies the files that a starting replica reads. The promise and progress files are left out, because they concern the old
-    /// members. Those members are gone, and a replica that waited for them would never vote.
+    /// Durably copies the files that a starting replica reads. The promise and progress files are left out,
+    /// because they concern the old members. Those members are gone, and a replica that waited for them would
+    /// never vote.
     fn copy_into(&self, directory: &Directory) -> io::Result<()> {
         let start = self.start();
         let checkpoint = start.checkpoint.map(|info| (FileName::Checkpoint(info.decree), info.size));
@@ -144,16 +150,16 @@ impl Survivor {
             }
             to.sync()?;
         }
-        // Mark the checkpoint as copied from another member. Every member then replays the directory in the same way, whether or not the
-        // checkpoint's header has that member's id [V7-21].
+        // Mark the checkpoint as copied from another member. Every member then replays the directory in the
+        // same way, whether or not the checkpoint's header has that member's id [V7-21].
         if let Some(checkpoint) = start.checkpoint {
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         directory.disk.sync_dir(directory.path())
     }
 
-    /// Builds the records that a new primary would log to commit the pending votes and then change the members. The records use a ballot
-    /// higher than `promised`.
+    /// Builds the records that a new primary would log to commit the pending votes and then change the
+    /// members. The records use a ballot higher than `promised`.
     fn change_to(
         &self,
         members: &[Node],
@@ -182,7 +188,8 @@ impl Survivor {
         if let Some(proposed) = accepted.reconfiguration() {
             cookie = proposed.cookie.clone();
             records.push(decision(&last));
-            // Add 2 to the ballot number, because the Decision record has already raised the promised ballot by 1 [PROTO-73].
+            // Add 2 to the ballot number, because the Decision record has already raised the promised ballot
+            // by 1 [PROTO-73].
             number = number.saturating_add(1);
             ballot = Ballot::new(ballot.id.saturating_add(2), owner);
             last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
@@ -198,8 +205,8 @@ impl Survivor {
         Ok(records)
     }
 
-    /// Verifies a new directory by reading it as a starting replica would. `changed_at` is the decree of the appended membership change, if
-    /// any.
+    /// Verifies a new directory by reading it as a starting replica would. `changed_at` is the decree of the
+    /// appended membership change, if any.
     fn check(
         &self,
         disk: &Arc<dyn Disk>,
@@ -215,18 +222,20 @@ impl Survivor {
     }
 }
 
-/// Fails unless `found` has exactly the members in `meant`. Compares each member's id, IP address and packet port. The other stored ports
-/// are ignored, because they depend on the version of the file.
+/// Fails unless `found` has exactly the members in `meant`. Compares each member's id, IP address and packet
+/// port. The other stored ports are ignored, because they depend on the version of the file.
 pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<()> {
     let named =
         |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };
     require_equal("the list of members", named(&found.nodes), named(meant))
 }
 
-/// Converts a directory for a new set with the given members, as `rsl convert --members` does. The directory must not be in use.
+/// Converts a directory for a new set with the given members, as `rsl convert --members` does. The directory
+/// must not be in use.
 ///
 /// # Errors
-/// When the disk fails, the result fails verification, or (as `InvalidInput`) the conversion to these members is not possible.
+/// When the disk fails, the result fails verification, or (as `InvalidInput`) the conversion to these members
+/// is not possible.
 pub fn give_members(disk: &Arc<dyn Disk>, dir: &Path, members: &[Node]) -> io::Result<()> {
     let mut conversion = Conversion::new(disk, dir);
     conversion.members = Some(members.to_vec());

@@ -1,5 +1,5 @@
-//! Replay mode: executes the history of a directory up to a decree without writing to it, and can save the resulting
-//! state as a checkpoint [STOR-66..70] [XFER-51].
+//! Replay mode: executes the history of a directory up to a decree without writing to it, and can save the
+//! resulting state as a checkpoint [STOR-66..70] [XFER-51].
 
 use std::io;
 use std::path::Path;
@@ -19,8 +19,8 @@ use crate::wire::{Header, Vote};
 /// The state at the end of a replay.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The last executed decree. It is lower than the requested one if the logs do not prove more decrees to be
-    /// chosen.
+    /// The last executed decree. It is lower than the requested one if the logs do not prove more decrees to
+    /// be chosen.
     pub executed: Decree,
     /// The configuration that is in effect for the replayed state.
     pub configuration: Configuration,
@@ -34,8 +34,8 @@ pub struct Replayed {
     pub notes: Vec<Note>,
 }
 
-/// Loads the newest usable checkpoint at or below `max` into `target`. Then executes the decrees up to `max` that the
-/// logs prove to be chosen. Takes no lock and opens files only for reading [STOR-68] [HARD-382].
+/// Loads the newest usable checkpoint at or below `max` into `target`. Then executes the decrees up to `max`
+/// that the logs prove to be chosen. Takes no lock and opens files only for reading [STOR-68] [HARD-382].
 ///
 /// # Errors
 /// When the files are damaged or incomplete.
@@ -85,8 +85,9 @@ pub enum SaveReplayError {
     Refused,
 }
 
-/// Writes the replayed state of `target` to the directory `into`, as the checkpoint of decree `named`. The header holds the replay's next
-/// vote, renumbered to follow `named`. That vote's version determines the file layout [STOR-69] [STOR-70] [HARD-43].
+/// Writes the replayed state of `target` to the directory `into`, as the checkpoint of decree `named`. The
+/// header holds the replay's next vote, renumbered to follow `named`. That vote's version determines the file
+/// layout [STOR-69] [STOR-70] [HARD-43].
 ///
 /// # Errors
 /// When the file cannot be written. Then no file has the final name.
@@ -112,8 +113,8 @@ pub fn save_offline_replay(
         next_vote,
         promised: replayed.promised,
         configuration: Configuration {
-            // The caller may choose any decree for the checkpoint. Cap the configuration's first decree, so that the header stays valid
-            // [HARD-68].
+            // The caller may choose any decree for the checkpoint. Cap the configuration's first decree, so
+            // that the header stays valid [HARD-68].
             initial_decree: replayed.configuration.initial_decree.min(next),
             ..replayed.configuration.clone()
         },

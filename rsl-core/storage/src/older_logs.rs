@@ -1,5 +1,5 @@
-//! Serves the logs that are older than the logs replayed at a restart. Members that are catching up may fetch them, as far back as each log
-//! is verified to lead into the next [XFER-54].
+//! Serves the logs that are older than the logs replayed at a restart. Members that are catching up may fetch
+//! them, as far back as each log is verified to lead into the next [XFER-54].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Directory {
-    /// Extends `index` backwards with the logs that precede its oldest log. The index then serves every log to other members until that log
-    /// is deleted.
+    /// Extends `index` backwards with the logs that precede its oldest log. The index then serves every log
+    /// to other members until that log is deleted.
     ///
-    /// The older logs are optional, so the backward search stops without an error at a gap or at damage. It also stops at a copied
-    /// checkpoint, because the votes before that checkpoint may never have been chosen.
+    /// The older logs are optional, so the backward search stops without an error at a gap or at damage. It
+    /// also stops at a copied checkpoint, because the votes before that checkpoint may never have been
+    /// chosen.
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
         let oldest = index.oldest();
@@ -30,8 +31,8 @@ impl Directory {
                 break;
             }
             let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
-            // This log may hold votes from both before and after the copied checkpoint, because a primary does not start a new log when it
-            // copies a checkpoint. Serve only the later votes.
+            // This log may hold votes from both before and after the copied checkpoint, because a primary
+            // does not start a new log when it copies a checkpoint. Serve only the later votes.
             if let Some(copied) = copied.filter(|copied| name <= *copied) {
                 index.serve_after(copied);
             }
@@ -53,8 +54,8 @@ impl Directory {
         }
     }
 
-    /// Scans the log `name`, and returns its index and its first vote. Returns `None` if the log is damaged, or if `next` does not directly
-    /// follow the log's last vote.
+    /// Scans the log `name`, and returns its index and its first vote. Returns `None` if the log is damaged,
+    /// or if `next` does not directly follow the log's last vote.
     fn index_log(&self, name: Decree, next: &Vote) -> Option<(IndexedLog, Vote)> {
         let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
         let mut scanner = LogScanner::new(&*file).ok()?;
@@ -86,7 +87,8 @@ impl Directory {
     }
 }
 
-/// Whether `vote` may be the next vote after `last` in a log. `is_decided` says whether a Decision record lies between them.
+/// Whether `vote` may be the next vote after `last` in a log. `is_decided` says whether a Decision record
+/// lies between them.
 fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
     let configuration = last.header().configuration.checked_add(is_decided.into());
     if Some(vote.header().configuration) != configuration {
@@ -98,7 +100,8 @@ fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
     } else if vote.decree().follows(last.decree()) {
         vote.may_follow(last)
     } else {
-        // `vote` does not have the next decree, so it is valid only as a replacement for earlier votes [V7-21].
+        // `vote` does not have the next decree, so it is valid only as a replacement for earlier
+        // votes [V7-21].
         vote.decree() <= last.decree() && (!last.is_linked() || vote.decree() >= last.chosen_before())
     }
 }

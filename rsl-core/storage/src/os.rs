@@ -15,7 +15,8 @@ use crate::format::{LOCK_FILE, OWNER_FILE, ReadAt, read_exact_at};
 use crate::limits;
 use crate::wire::Checksum;
 
-/// The chunk size for rewriting a file, in bytes. It is a multiple of every unit size that the page cache uses.
+/// The chunk size for rewriting a file, in bytes. It is a multiple of every unit size that the page cache
+/// uses.
 const PIECE: u64 = 2 * 1024 * 1024;
 
 /// The pause between two attempts to take the lock.
@@ -122,8 +123,8 @@ impl DiskFile for OsFile {
         let metadata = self.file.metadata()?;
         let size = metadata.len();
         let first = from / PIECE * PIECE;
-        // Sync first, because only clean pages can be evicted from the page cache. Ignore errors, because the affected bytes are rewritten
-        // below.
+        // Sync first, because only clean pages can be evicted from the page cache. Ignore errors, because the
+        // affected bytes are rewritten below.
         let _ = self.file.sync_data();
         let mut piece = Vec::new();
         let mut written = Checksum::new();
@@ -132,17 +133,17 @@ impl DiskFile for OsFile {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);
             read_exact_at(self, offset, &mut piece)?;
             written.update(&piece);
-            // After a failed write, ext4 may mark a cached page as written. A second write of that page, and later
-            // ones to the same block, then succeed but cannot be read after a power failure. Removing the page from
-            // the cache first avoids this.
+            // After a failed write, ext4 may mark a cached page as written. A second write of that page, and
+            // later ones to the same block, then succeed but cannot be read after a power failure. Removing
+            // the page from the cache first avoids this.
             sys::leave_cache(&self.file, offset, None);
             self.write_at(offset, &piece)?;
             offset += PIECE;
         }
         self.file.set_len(size)?;
         if let Ok(modified) = metadata.modified() {
-            // Restore the modification time, because it gives the age of the last log record [XFER-32]. Ignore a failure, because only the
-            // file's owner may set this time.
+            // Restore the modification time, because it gives the age of the last log record [XFER-32].
+            // Ignore a failure, because only the file's owner may set this time.
             let _ = self.file.set_modified(modified);
         }
         self.file.sync_all()?;
@@ -163,14 +164,15 @@ impl DiskFile for OsFile {
     }
 }
 
-/// Returns the metadata of the directory entry `name`. Returns `None` if the entry has been removed, or is another program's dangling
-/// symlink.
+/// Returns the metadata of the directory entry `name`. Returns `None` if the entry has been removed, or is
+/// another program's dangling symlink.
 ///
-/// `followed` is the result of a `stat`, which follows symlinks. `unfollowed` performs an `lstat`, and also returns whether the entry is a
-/// symlink.
+/// `followed` is the result of a `stat`, which follows symlinks. `unfollowed` performs an `lstat`, and also
+/// returns whether the entry is a symlink.
 ///
 /// # Errors
-/// When the file cannot be examined. It must not be skipped, because it may contain promises [HARD-64]. The error names the path.
+/// When the file cannot be examined. It must not be skipped, because it may contain promises [HARD-64]. The
+/// error names the path.
 pub(super) fn examine<T>(
     directory: &Path,
     name: &str,
@@ -186,8 +188,8 @@ pub(super) fn examine<T>(
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             // The directory entry was removed and created again between the two system calls.
             Ok((false, created)) => return Ok(Some(created)),
-            // Ignore a dangling symlink whose name begins with a dot. Text editors create such links as lock files, and no file of the
-            // replica has such a name.
+            // Ignore a dangling symlink whose name begins with a dot. Text editors create such links as lock
+            // files, and no file of the replica has such a name.
             Ok(_) if name.starts_with('.') => return Ok(None),
             _ => {}
         }
@@ -203,15 +205,17 @@ pub(super) fn examine<T>(
 struct OsLock {
     _not_inherited: NotInherited,
     file: File,
-    /// The path of the locked directory. `directory_id` holds the device and inode that this path referred to when the lock was taken.
+    /// The path of the locked directory. `directory_id` holds the device and inode that this path referred to
+    /// when the lock was taken.
     directory: PathBuf,
     directory_id: Option<(u64, u64)>,
 }
 
 impl Drop for OsLock {
     fn drop(&mut self) {
-        // Closing the file is not enough on Unix. While another thread starts a child process, the child also holds
-        // the file open until it runs its own program. If unlocking fails, closing the file releases the lock.
+        // Closing the file is not enough on Unix. While another thread starts a child process, the child also
+        // holds the file open until it runs its own program. If unlocking fails, closing the file releases
+        // the lock.
         let _ = self.file.unlock();
     }
 }
@@ -276,12 +280,13 @@ impl Disk for OsDisk {
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         match fs::create_dir(directory) {
-            // Check whether the directory exists anyway. Some systems report an existing directory with an error other than "already
-            // exists", for instance at the root of a volume or in a parent without write permission.
+            // Check whether the directory exists anyway. Some systems report an existing directory with an
+            // error other than "already exists", for instance at the root of a volume or in a parent without
+            // write permission.
             Err(error) => match fs::metadata(directory) {
                 Ok(found) if found.is_dir() => Ok(()),
-                // The path could not be examined, so the directory may exist. Report that error instead of the failure to create the
-                // directory [HARD-64].
+                // The path could not be examined, so the directory may exist. Report that error instead of
+                // the failure to create the directory [HARD-64].
                 Err(unknown) if unknown.kind() != io::ErrorKind::NotFound => Err(unknown),
                 _ => Err(error),
             },
@@ -313,8 +318,8 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
-    /// Wraps an open file as a `DiskFile`, or fails if it is a directory. The check is needed because Unix can open a directory for
-    /// reading, and even reports a size for it.
+    /// Wraps an open file as a `DiskFile`, or fails if it is a directory. The check is needed because Unix
+    /// can open a directory for reading, and even reports a size for it.
     pub(super) fn adopt_unless_directory(file: File, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
@@ -352,14 +357,16 @@ impl OsDisk {
         OsDisk::lock_in(directory, || fs::metadata(directory), open)
     }
 
-    /// Like [`lock_with`](Self::lock_with). `metadata` returns the metadata of the directory, which may no longer be at its path.
+    /// Like [`lock_with`](Self::lock_with). `metadata` returns the metadata of the directory, which may no
+    /// longer be at its path.
     pub(super) fn lock_in(
         directory: &Path,
         metadata: impl FnOnce() -> io::Result<fs::Metadata>,
         open: impl Fn(&Path) -> io::Result<File>,
     ) -> Result<Box<dyn DirLock>, LockError> {
         let file = limits::open_reserved(|| open(&directory.join(LOCK_FILE)))?;
-        // The lock's holder is recorded in a separate file, because Windows does not allow reading a locked file.
+        // The lock's holder is recorded in a separate file, because Windows does not allow reading a locked
+        // file.
         let owner = directory.join(OWNER_FILE);
         let deadline = Instant::now() + sys::LOCK_TIMEOUT;
         let mut tried = file.try_lock();
@@ -378,7 +385,8 @@ impl OsDisk {
         }
         let program = std::env::current_exe().unwrap_or_default();
         let text = format!("process {} ({})\n", std::process::id(), program.display());
-        // Ignore errors: the owner file only tells an operator who holds the lock when a second replica is refused.
+        // Ignore errors: the owner file only tells an operator who holds the lock when a second replica is
+        // refused.
         let _ =
             open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
         let directory = std::path::absolute(directory)?;

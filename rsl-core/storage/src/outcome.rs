@@ -21,8 +21,8 @@ pub enum Note {
         decree: Decree,
         /// The reason.
         reason: String,
-        /// The id of the `HARD` clause in the specification that rejects the file. It is set only if the legacy library would accept the
-        /// file, or crash on it.
+        /// The id of the `HARD` clause in the specification that rejects the file. It is set only if the
+        /// legacy library would accept the file, or crash on it.
         clause: Option<&'static str>,
     },
     /// A torn last record was dropped [STOR-30].
@@ -34,7 +34,8 @@ pub enum Note {
         /// The unverified decree and ballot of the record. `None` if its first page is missing.
         position: Option<Position>,
     },
-    /// The last log record was dropped because its checksum is wrong. The record was complete, so it may have been acknowledged [HARD-34].
+    /// The last log record was dropped because its checksum is wrong. The record was complete, so it may have
+    /// been acknowledged [HARD-34].
     DamagedTail {
         /// The log file.
         path: PathBuf,
@@ -50,16 +51,16 @@ pub enum Note {
         /// The offset of the page.
         offset: u64,
     },
-    /// The logs have a gap, and the checkpoint that covers the missing decrees could not be used. The logs after the gap were set
-    /// aside [HARD-374].
+    /// The logs have a gap, and the checkpoint that covers the missing decrees could not be used. The logs
+    /// after the gap were set aside [HARD-374].
     HistoryEnds {
         /// The last usable vote.
         last: Position,
         /// The logs after the gap.
         set_aside: Vec<PathBuf>,
     },
-    /// The replica has run before, but its logs are missing or end before its own checkpoint. So the votes that it accepted last are
-    /// unknown [HARD-395].
+    /// The replica has run before, but its logs are missing or end before its own checkpoint. So the votes
+    /// that it accepted last are unknown [HARD-395].
     LogsMissing {
         /// The decree of the newest checkpoint, or 0 if there is none.
         checkpoint: Decree,
@@ -71,15 +72,17 @@ pub enum Note {
         /// The decree that the progress file records as logged and chosen.
         proved: Decree,
     },
-    /// The promise file was damaged, and is replaced. Only [`restore_or_repair`](super::restore_or_repair) does this.
+    /// The promise file was damaged, and is replaced. Only [`restore_or_repair`](super::restore_or_repair)
+    /// does this.
     PromiseDamaged {
         /// The file.
         path: PathBuf,
         /// What is wrong.
         reason: String,
     },
-    /// A log record's length field is damaged: it points past the end of the file, yet complete records follow. That record and all later
-    /// ones are dropped. The replica must fetch the dropped entries again before it votes [HARD-34] [HARD-374].
+    /// A log record's length field is damaged: it points past the end of the file, yet complete records
+    /// follow. That record and all later ones are dropped. The replica must fetch the dropped entries again
+    /// before it votes [HARD-34] [HARD-374].
     RecordsBeyondTorn {
         /// The log file.
         path: PathBuf,
@@ -88,8 +91,9 @@ pub enum Note {
         /// The position of the last complete record after the damage.
         last: Position,
     },
-    /// A log is damaged, and other members can supply the records from the damage onwards. The replica fetches the missing records before
-    /// it votes. The damaged files are set aside. Only [`restore_or_repair`](super::restore_or_repair) does this.
+    /// A log is damaged, and other members can supply the records from the damage onwards. The replica
+    /// fetches the missing records before it votes. The damaged files are set aside. Only
+    /// [`restore_or_repair`](super::restore_or_repair) does this.
     LogDamaged {
         /// The log file.
         path: PathBuf,
@@ -98,17 +102,19 @@ pub enum Note {
         /// What is wrong.
         reason: String,
     },
-    /// A log only repeats votes from earlier logs, and was set aside. The legacy library skips such votes too, but then appends to the file
-    /// and crashes.
+    /// A log only repeats votes from earlier logs, and was set aside. The legacy library skips such votes
+    /// too, but then appends to the file and crashes.
     RepeatingLog(PathBuf),
     /// A checkpoint that a replayed request asked for could not be saved.
     SaveFailed(String),
-    /// The application rejected the empty initial state, but the replica starts with that state anyway [DEC-5].
+    /// The application rejected the empty initial state, but the replica starts with that state
+    /// anyway [DEC-5].
     FirstLoadRefused,
 }
 
 impl Note {
-    /// The `HARD` clause of the specification, if any, under which this library handles the case differently from the legacy library.
+    /// The `HARD` clause of the specification, if any, under which this library handles the case differently
+    /// from the legacy library.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {
@@ -229,7 +235,8 @@ pub enum RestoreReason {
     /// The file names show that logs are missing [STOR-61].
     #[error("the logs from decree {0} on are missing")]
     MissingLog(Decree),
-    /// All checkpoints are damaged, and the logs do not hold the decrees that those checkpoints covered [HARD-69].
+    /// All checkpoints are damaged, and the logs do not hold the decrees that those checkpoints
+    /// covered [HARD-69].
     #[error(
         "{error}, and nothing in this directory can take its place: {without}. An empty start would forget what this replica \
          has accepted. Copy the newest .codex file of another member to {0}, check it with `rsl verify {0}`, \
@@ -244,16 +251,18 @@ pub enum RestoreReason {
         /// The directory that needs an intact checkpoint.
         directory: PathBuf,
     },
-    /// The application refused to load an intact checkpoint, and the state cannot be rebuilt from the other files [HARD-374].
+    /// The application refused to load an intact checkpoint, and the state cannot be rebuilt from the other
+    /// files [HARD-374].
     #[error(
         "the application could not load it{why}. The file shows no damage, nothing in this directory can take its place, and nothing \
          was changed: start a build of the service that can load it (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
     )]
     Refused {
-        /// The text to insert into the error message: a colon and the application's reason, or an empty string if the application gave
-        /// none.
+        /// The text to insert into the error message: a colon and the application's reason, or an empty
+        /// string if the application gave none.
         why: String,
-        /// Whether the checkpoint covers entries that the logs lack, which shows that it was copied from another member.
+        /// Whether the checkpoint covers entries that the logs lack, which shows that it was copied from
+        /// another member.
         is_copy: bool,
     },
     /// A log is damaged [STOR-29].
@@ -262,8 +271,8 @@ pub enum RestoreReason {
     /// A log other than the newest ends in an incomplete page [STOR-30].
     #[error("an incomplete page at the end of a log that is not the newest")]
     PartialPage,
-    /// A log other than the newest ends in a torn record, and the next log does not start with the decree of that
-    /// record [HARD-35].
+    /// A log other than the newest ends in a torn record, and the next log does not start with the decree of
+    /// that record [HARD-35].
     #[error(
         "a torn record of decree {0} in a log that is not the newest, and the next log does not start with this decree"
     )]
@@ -277,7 +286,8 @@ pub enum RestoreReason {
     /// Decrees are missing [STOR-17] [HARD-375].
     #[error("vote {found} where decree {expected} was expected")]
     Gap {
-        /// The decree that was expected next. A repeated vote for the decree before it would also have been valid.
+        /// The decree that was expected next. A repeated vote for the decree before it would also have been
+        /// valid.
         expected: Decree,
         /// The vote in the log.
         found: Position,
@@ -293,7 +303,8 @@ pub enum RestoreReason {
     /// A ReconfigurationDecision does not follow the vote that it decides [STOR-18] [HARD-375].
     #[error("the decision {0} does not follow the reconfiguration vote it decides")]
     DecisionWithoutVote(Position),
-    /// The application loaded a checkpoint that turned out to be damaged, and then refused to load the initial state instead [HARD-573].
+    /// The application loaded a checkpoint that turned out to be damaged, and then refused to load the
+    /// initial state instead [HARD-573].
     #[error("the application loaded a damaged checkpoint, and then refused to start without one")]
     LoadRefused,
     /// The replica has run before, but neither its files nor the caller supply a member list [STOR-64].
@@ -308,7 +319,8 @@ pub enum RestoreReason {
 }
 
 impl RestoreReason {
-    /// The `HARD` clause of the specification that requires this failure, if the legacy library behaves differently.
+    /// The `HARD` clause of the specification that requires this failure, if the legacy library behaves
+    /// differently.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {

@@ -1,7 +1,8 @@
 //! Resumes an interrupted copy of a checkpoint [XFER-55].
 //!
-//! The received bytes stay in `Temp`, also across a restart. The source sends a checksum to show that its file begins with the same bytes,
-//! because the checkpoints of two members may differ although they hold the same state.
+//! The received bytes stay in `Temp`, also across a restart. The source sends a checksum to show that its
+//! file begins with the same bytes, because the checkpoints of two members may differ although they hold the
+//! same state.
 
 use std::io::{self, Read};
 use std::net::SocketAddrV4;
@@ -18,8 +19,8 @@ use crate::wire::Checksum;
 
 /// The first bytes of a resumed transfer. No checkpoint begins with these bytes.
 const MAGIC: [u8; 8] = *b"RSLRESUM";
-/// When a copy resumes, the sender's checksum covers this many bytes before the resume offset. The block checksums may not cover these
-/// bytes, because the last received block may be incomplete.
+/// When a copy resumes, the sender's checksum covers this many bytes before the resume offset. The block
+/// checksums may not cover these bytes, because the last received block may be incomplete.
 const OVERLAP: u64 = 4096;
 
 /// A checkpoint that was copied only in part.
@@ -40,8 +41,9 @@ pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
     name.strip_prefix("Copy-")?.strip_suffix(".tmp")?.replace('-', ":").parse().ok()
 }
 
-/// Prepares the sender to resume a checkpoint transfer at `offset` in the body. Returns a 16-byte preamble, and the file offset from which
-/// to continue. The preamble is sent in place of the bytes that the receiver already has.
+/// Prepares the sender to resume a checkpoint transfer at `offset` in the body. Returns a 16-byte preamble,
+/// and the file offset from which to continue. The preamble is sent in place of the bytes that the receiver
+/// already has.
 ///
 /// # Errors
 /// When the checkpoint is not divided into blocks, is too short, or cannot be read.
@@ -99,8 +101,9 @@ impl Directory {
         }
     }
 
-    /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. `stream` may begin at
-    /// the end of an earlier [partial copy](Self::partial_copy). Only one such call may run at a time.
+    /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is
+    /// interrupted. `stream` may begin at the end of an earlier [partial copy](Self::partial_copy). Only one
+    /// such call may run at a time.
     ///
     /// # Errors
     /// Like [`copy_checkpoint`](super::copy_checkpoint).
@@ -117,8 +120,8 @@ impl Directory {
             let (header, expected) = begin_copy(stream, request)?;
             self.drop_partial_copy();
             let path = self.partial_path(source);
-            // A copy can be resumed only if the checkpoint is divided into blocks, which are needed to compare it with the source. If the
-            // `Temp` directory is missing, `Scratch::new` creates it.
+            // A copy can be resumed only if the checkpoint is divided into blocks, which are needed to
+            // compare it with the source. If the `Temp` directory is missing, `Scratch::new` creates it.
             let kept =
                 (header.block_size > 0).then(|| self.disk.open(&path, OpenMode::Create).ok()).flatten();
             let scratch =

@@ -14,15 +14,18 @@ pub enum Whereabouts {
     AtItsPath,
     /// The directory was renamed, or its volume was detached. The replica can still use it.
     Moved,
-    /// The directory was deleted, or it was moved and the disk cannot keep access to a moved directory (see [`hold`](super::Disk::hold)).
+    /// The directory was deleted, or it was moved and the disk cannot keep access to a moved directory (see
+    /// [`hold`](super::Disk::hold)).
     Gone,
 }
 
 impl Directory {
-    /// Checks whether the directory is still at its path, and locks it again if its lock file was deleted. Never creates the directory.
+    /// Checks whether the directory is still at its path, and locks it again if its lock file was deleted.
+    /// Never creates the directory.
     ///
     /// # Errors
-    /// When another process holds the lock, or when the path now leads to another directory's files, for example after a mount.
+    /// When another process holds the lock, or when the path now leads to another directory's files, for
+    /// example after a mount.
     pub fn place(&self) -> io::Result<Whereabouts> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         let by_path = self.by_path.as_ref().unwrap_or(&self.disk);
@@ -48,15 +51,16 @@ impl Directory {
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
-            // The lock's holder can only be this process, because no other process can find the moved directory. On some disks, a lock
-            // stays held after its lock file is deleted.
+            // The lock's holder can only be this process, because no other process can find the moved
+            // directory. On some disks, a lock stays held after its lock file is deleted.
             Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
         }
         Ok(place)
     }
 
-    /// Locks the directory again if needed, like [`place`](Self::place), but treats a missing directory as an error.
+    /// Locks the directory again if needed, like [`place`](Self::place), but treats a missing directory as an
+    /// error.
     ///
     /// # Errors
     /// Like [`place`](Self::place), and when the directory is gone.
@@ -64,8 +68,8 @@ impl Directory {
         if self.place()? == Whereabouts::Gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
     }
 
-    /// Returns true if the file `name` was deleted, or truncated to fewer than `length` bytes. Errors other than `NotFound` do not count as
-    /// a loss.
+    /// Returns true if the file `name` was deleted, or truncated to fewer than `length` bytes. Errors other
+    /// than `NotFound` do not count as a loss.
     #[must_use]
     pub fn has_lost(&self, name: &str, length: u64) -> bool {
         match self.disk.open(&self.path().join(name), OpenMode::Read) {
@@ -74,7 +78,8 @@ impl Directory {
         }
     }
 
-    /// Recreates two marker files if they were deleted: `journal.dat`, and the guard file that keeps a legacy replica from starting here.
+    /// Recreates two marker files if they were deleted: `journal.dat`, and the guard file that keeps a legacy
+    /// replica from starting here.
     ///
     /// # Errors
     /// When the disk fails.

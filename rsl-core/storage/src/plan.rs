@@ -1,5 +1,5 @@
-//! Predicts a restart without changing any file. All tools use this module, so that they report the same errors as
-//! the restart.
+//! Predicts a restart without changing any file. All tools use this module, so that they report the same
+//! errors as the restart.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -42,12 +42,13 @@ pub struct PlannedStart {
     pub state_configuration: Configuration,
     /// The configuration that votes on the next decrees.
     pub voting_configuration: Configuration,
-    /// If set, the replica has lost log entries, and must fetch all decrees up to this position again before it votes [HARD-374].
+    /// If set, the replica has lost log entries, and must fetch all decrees up to this position again before
+    /// it votes [HARD-374].
     pub relearn: Option<Position>,
     /// The logs that the restart reads, with their lengths after truncation.
     pub logs: Vec<LogFileInfo>,
-    /// The decree that names the log file that the restart would create, if any. A new log is needed if there is none, or if the checkpoint
-    /// is ahead of all logs.
+    /// The decree that names the log file that the restart would create, if any. A new log is needed if there
+    /// is none, or if the checkpoint is ahead of all logs.
     pub new_log: Option<Decree>,
 }
 
@@ -72,8 +73,9 @@ impl RestoreTarget for SimulatedApplication<'_> {
     }
 }
 
-/// Simulates a restart without writing. `usable` decides whether the application can load a state. A caller that cannot ask the application
-/// can verify the checkpoint's checksums instead: `|state| state.verify_rest().is_ok()`.
+/// Simulates a restart without writing. `usable` decides whether the application can load a state. A caller
+/// that cannot ask the application can verify the checkpoint's checksums instead:
+/// `|state| state.verify_rest().is_ok()`.
 ///
 /// # Errors
 /// Never: if the directory cannot be read, the returned plan says so.
@@ -93,7 +95,8 @@ pub fn plan(
     .0)
 }
 
-/// Like [`plan`], but replays into the application `target`. Also returns the votes between the last executed decree and the newest vote.
+/// Like [`plan`], but replays into the application `target`. Also returns the votes between the last executed
+/// decree and the newest vote.
 pub(super) fn plan_for(
     disk: &Arc<dyn Disk>,
     directory: &Path,

@@ -1,53 +1,55 @@
-//! Preallocated space after the records of a log. A sync is faster if the append allocates no disk blocks and does
-//! not extend the file.
+//! Preallocated space after the records of a log. A sync is faster if the append allocates no disk blocks and
+//! does not extend the file.
 
 use std::io;
 
 use super::disk::DiskFile;
 use crate::types::MemberId;
 
-/// This constant and the next are the minimum and maximum disk space, in bytes, to reserve for a log at a time. The amount grows with the
-/// file, so that a thousand idle sets do not reserve gigabytes.
+/// This constant and the next are the minimum and maximum disk space, in bytes, to reserve for a log at a
+/// time. The amount grows with the file, so that a thousand idle sets do not reserve gigabytes.
 const FIRST_BLOCKS: u64 = 64 * 1024;
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
-/// The minimum number of zero bytes to preallocate once a log holds a linked vote (one that identifies its predecessor). The amount grows
-/// with the file, so that idle sets use little disk space.
+/// The minimum number of zero bytes to preallocate once a log holds a linked vote (one that identifies its
+/// predecessor). The amount grows with the file, so that idle sets use little disk space.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
-/// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of the writes then wait for
-/// zeroing. The factor does not apply to long records. They would fill even the larger space quickly, and each wait for zeroing would be
-/// longer.
+/// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of
+/// the writes then wait for zeroing. The factor does not apply to long records. They would fill even the
+/// larger space quickly, and each wait for zeroing would be longer.
 pub(super) const GROWTH: u64 = 4;
 
-/// The number of flushes for which the log stops preallocating zeroes after several records have queued up for writing. The pause should
-/// not be short, because removing and rewriting the zeroes costs as much as several syncs. It should not be long either: records queue up
-/// at every disk stall, so a busy log would rarely get the faster syncs that zeroes allow.
+/// The number of flushes for which the log stops preallocating zeroes after several records have queued up
+/// for writing. The pause should not be short, because removing and rewriting the zeroes costs as much as
+/// several syncs. It should not be long either: records queue up at every disk stall, so a busy log would
+/// rarely get the faster syncs that zeroes allow.
 const PAUSE: u32 = 16;
 
 /// Tracks the space that is preallocated at the end of a log file.
 ///
-/// By default the file system only reserves blocks, and the file still ends with its last record [STOR-10]. Filling the space with zeroes
-/// makes syncs even faster, because the file size does not change.
+/// By default the file system only reserves blocks, and the file still ends with its last record [STOR-10].
+/// Filling the space with zeroes makes syncs even faster, because the file size does not change.
 ///
-/// Zeroes are safe only in clusters without legacy members [DEC-20]. A legacy replica that took over the directory after a crash would send
-/// the zeroes to its peers, and those peers would fail. A file with a linked vote gets zeroes by default, because a legacy replica cannot
-/// read that file anyway.
+/// Zeroes are safe only in clusters without legacy members [DEC-20]. A legacy replica that took over the
+/// directory after a crash would send the zeroes to its peers, and those peers would fail. A file with a
+/// linked vote gets zeroes by default, because a legacy replica cannot read that file anyway.
 #[derive(Debug)]
 pub struct Preallocation {
     /// The file offset up to which disk blocks are reserved.
     until: u64,
     /// The file offset at which the preallocated zeroes end.
     zeroed_until: u64,
-    /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later records may have been written over
-    /// preallocated zeroes.
+    /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later
+    /// records may have been written over preallocated zeroes.
     is_linked: bool,
     /// The number of flushes left until zeroes are preallocated again.
     pause: u32,
-    /// The number of zero bytes to preallocate at a time. With 0, disk blocks are only reserved, until the file holds a linked vote.
+    /// The number of zero bytes to preallocate at a time. With 0, disk blocks are only reserved, until the
+    /// file holds a linked vote.
     zeroes: usize,
-    /// A value derived from the member id, so that the members preallocate at different times. In a long log, the number of zeroes written
-    /// at a time is reduced by the fraction `stagger / 32`.
+    /// A value derived from the member id, so that the members preallocate at different times. In a long log,
+    /// the number of zeroes written at a time is reduced by the fraction `stagger / 32`.
     stagger: u64,
 }
 
@@ -61,8 +63,8 @@ impl Preallocation {
         Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
     }
 
-    /// Derives the size of the preallocation step from the member id. The members then preallocate zeroes at different log entries. While
-    /// one member is busy zeroing, the others can still form a majority.
+    /// Derives the size of the preallocation step from the member id. The members then preallocate zeroes at
+    /// different log entries. While one member is busy zeroing, the others can still form a majority.
     pub(super) fn stagger(&mut self, member: MemberId) {
         self.stagger = member.as_bytes().iter().map(|byte| u64::from(*byte)).sum::<u64>() % 8;
     }
@@ -85,8 +87,8 @@ impl Preallocation {
         self.pause = self.pause.saturating_sub(1);
     }
 
-    /// Returns whether records are written over preallocated zeroes. In that mode a power failure may keep any subset of the last record's
-    /// pages, not just a prefix.
+    /// Returns whether records are written over preallocated zeroes. In that mode a power failure may keep
+    /// any subset of the last record's pages, not just a prefix.
     pub(super) const fn is_zeroed(&self) -> bool {
         (self.zeroes > 0 || self.is_linked) && self.pause == 0
     }
@@ -126,13 +128,15 @@ impl Preallocation {
         let is_long = end - start > ahead / 4;
         let ahead = if start >= usual { ahead - ahead / 32 * self.stagger } else { ahead };
         self.zeroed_until = if is_long {
-            // For a long record, writing the bytes takes most of the time. Writing zeroes first would double that time.
+            // For a long record, writing the bytes takes most of the time. Writing zeroes first would double
+            // that time.
             self.reserve_blocks(file, end);
             end
         } else {
             match write_zeroes(file, end, ahead) {
                 Ok(()) => end + ahead,
-                // The zeroes do not fit on the disk, but the record alone may fit. Continue without the zeroes.
+                // The zeroes do not fit on the disk, but the record alone may fit. Continue without the
+                // zeroes.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     file.set_len(start)?;
                     end
@@ -152,7 +156,8 @@ impl Preallocation {
         self.reserve(file, start, end)
     }
 
-    /// Releases the preallocated space after `end`. If that space was filled with zeroes, the truncation is synced.
+    /// Releases the preallocated space after `end`. If that space was filled with zeroes, the truncation is
+    /// synced.
     ///
     /// # Errors
     /// When the device fails.
@@ -164,13 +169,15 @@ impl Preallocation {
         file.set_len(end)?;
         self.until = end;
         self.zeroed_until = end;
-        // Sync only if zeroes were cut off. Releasing blocks that were only reserved does not change the file size, and needs no sync.
+        // Sync only if zeroes were cut off. Releasing blocks that were only reserved does not change the file
+        // size, and needs no sync.
         if has_zeroes { file.sync() } else { Ok(()) }
     }
 }
 
-/// Writes `count` zeroes at `offset`, in small pieces. After one large write, Linux would cache the range in large units. Each later write
-/// or sync of a small record would then have to visit every block of such a unit.
+/// Writes `count` zeroes at `offset`, in small pieces. After one large write, Linux would cache the range in
+/// large units. Each later write or sync of a small record would then have to visit every block of such a
+/// unit.
 pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::Result<()> {
     static PIECE: [u8; 32 * 1024] = [0; _];
     (0..count).step_by(PIECE.len()).try_for_each(|done| {

@@ -1,5 +1,5 @@
-//! Access to two small files in a member directory. `repairs.dat` lists the repairs that an operator has ordered. `execution.txt` records
-//! how far the application has executed the log.
+//! Access to two small files in a member directory. `repairs.dat` lists the repairs that an operator has
+//! ordered. `execution.txt` records how far the application has executed the log.
 
 use std::io;
 use std::path::Path;
@@ -32,7 +32,8 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Reads the file that lists the repairs that operators have ordered for this member directory, such as skipping a command.
+/// Reads the file that lists the repairs that operators have ordered for this member directory, such as
+/// skipping a command.
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) the file is damaged.

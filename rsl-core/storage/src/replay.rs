@@ -1,5 +1,5 @@
-//! Replays a data directory: selects a checkpoint, then reads the logs [STOR-59]. The replay writes only two kinds of files: checkpoints
-//! that replayed requests ask for, and marker files for copied checkpoints.
+//! Replays a data directory: selects a checkpoint, then reads the logs [STOR-59]. The replay writes only two
+//! kinds of files: checkpoints that replayed requests ask for, and marker files for copied checkpoints.
 
 mod choice;
 mod damage;
@@ -35,8 +35,8 @@ pub(super) struct Loaded {
     /// The highest ballot in the checkpoint's header.
     pub(super) promised: Ballot,
     pub(super) next_vote: Vote,
-    /// Whether another replica saved the checkpoint, or the log was truncated to before the checkpoint. In both cases, some promises of
-    /// this replica may exist only in older logs.
+    /// Whether another replica saved the checkpoint, or the log was truncated to before the checkpoint. In
+    /// both cases, some promises of this replica may exist only in older logs.
     copied: bool,
 }
 
@@ -51,7 +51,8 @@ pub(super) struct ScannedLog {
     pub(super) is_damaged: bool,
 }
 
-/// A torn or damaged vote at the end of an older log. The first vote in the following logs must repeat this vote's decree [HARD-35].
+/// A torn or damaged vote at the end of an older log. The first vote in the following logs must repeat this
+/// vote's decree [HARD-35].
 struct Hidden {
     path: PathBuf,
     offset: u64,
@@ -78,19 +79,23 @@ pub(super) struct Replay<'a> {
     pub(super) state_configuration: Configuration,
     pub(super) voting_configuration: Configuration,
     pub(super) checkpoint: Option<Loaded>,
-    /// Whether the checkpoint is ahead of every log. If so, the next vote stored in its header becomes the accepted vote.
+    /// Whether the checkpoint is ahead of every log. If so, the next vote stored in its header becomes the
+    /// accepted vote.
     pub(super) ahead: bool,
     pub(super) logs: Vec<ScannedLog>,
-    /// Whether complete records follow a torn record in the newest log. If so, they are removed along with the torn record.
+    /// Whether complete records follow a torn record in the newest log. If so, they are removed along with
+    /// the torn record.
     pub(super) records_after_torn: bool,
-    /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an unusable checkpoint covers.
+    /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an
+    /// unusable checkpoint covers.
     pub(super) logs_after_gap: Vec<Decree>,
-    /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new configuration's placeholder vote.
+    /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new
+    /// configuration's placeholder vote.
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
     pub(super) repeating: Vec<Decree>,
-    /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named after a decree above
-    /// `executed`, but holds a linked vote below `executed`.
+    /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named
+    /// after a decree above `executed`, but holds a linked vote below `executed`.
     has_replaced: bool,
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
@@ -99,11 +104,11 @@ pub(super) struct Replay<'a> {
     pub(super) promise_only_in_old_logs: bool,
     /// The checkpoints that the replay saved.
     pub(super) saved: Vec<CheckpointInfo>,
-    /// The decrees of the unusable checkpoints, newest first. Each is paired with the promised ballot from the checkpoint's header, if that
-    /// ballot is plausible.
+    /// The decrees of the unusable checkpoints, newest first. Each is paired with the promised ballot from
+    /// the checkpoint's header, if that ballot is plausible.
     unusable: Vec<(Decree, Ballot)>,
-    /// The intact checkpoints that the application refused to load, each with the application's error text. Such a refusal never causes a
-    /// file to be changed.
+    /// The intact checkpoints that the application refused to load, each with the application's error text.
+    /// Such a refusal never causes a file to be changed.
     pub(super) refused: Vec<(Decree, String)>,
     /// The decree of the newest unusable checkpoint, and the reason why it is unusable.
     damaged: Option<(Decree, String)>,
@@ -117,10 +122,11 @@ pub(super) struct Replay<'a> {
     pub(super) progress: Progress,
     /// The decree of the last vote record.
     pub(super) last_vote: Option<Decree>,
-    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because a linked vote (protocol
-    /// version 7) may have a lower decree than the record before it.
+    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because
+    /// a linked vote (protocol version 7) may have a lower decree than the record before it.
     highest_vote: Decree,
-    /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be replaced.
+    /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be
+    /// replaced.
     last_chosen: Decree,
     /// The configuration number after the last Vote or Decision record that was read.
     last_configuration: u32,
@@ -207,9 +213,9 @@ impl<'a> Replay<'a> {
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
-        // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied from another member, its ballot is in
-        // no log [PROTO-14]. This must happen after the logs are read, because each replayed Decision record increments the promised
-        // ballot.
+        // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied from
+        // another member, its ballot is in no log [PROTO-14]. This must happen after the logs are read,
+        // because each replayed Decision record increments the promised ballot.
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
@@ -217,16 +223,18 @@ impl<'a> Replay<'a> {
             && self.has_replaced
             && let Some(directory) = save_to
         {
-            // Mark the checkpoint as if it had been copied from another member, because the log before it will be set aside. Otherwise,
-            // after a crash, the replica would mistake the missing log for lost data.
+            // Mark the checkpoint as if it had been copied from another member, because the log before it
+            // will be set aside. Otherwise, after a crash, the replica would mistake the missing log for lost
+            // data.
             self.mark(directory, self.executed)?;
         }
         self.leave_log_of_unusable_checkpoint()?;
         self.require_members()?;
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
-        // `relearn` is the position up to which the replica must fetch lost votes again. Clear it if the accepted vote has reached that
-        // position. Like the engine, compare the decree first, then the ballot. A linked vote must reach both the decree and the ballot.
+        // `relearn` is the position up to which the replica must fetch lost votes again. Clear it if the
+        // accepted vote has reached that position. Like the engine, compare the decree first, then the
+        // ballot. A linked vote must reach both the decree and the ballot.
         self.relearn = self.relearn.filter(|wanted| {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
@@ -235,8 +243,8 @@ impl<'a> Replay<'a> {
         save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
     }
 
-    /// Executes the chosen decrees after `decree`, without loading a checkpoint. The caller either has the state already or needs none.
-    /// Every decree passed to `target` is chosen, even if this call later fails.
+    /// Executes the chosen decrees after `decree`, without loading a checkpoint. The caller either has the
+    /// state already or needs none. Every decree passed to `target` is chosen, even if this call later fails.
     pub(super) fn run_after(
         &mut self,
         decree: Decree,
@@ -247,8 +255,8 @@ impl<'a> Replay<'a> {
         self.read_logs(target, None)
     }
 
-    /// Returns how long after the checkpoint the newest replayed log was last modified. Without a checkpoint, the time is measured from the
-    /// first replayed log [XFER-32].
+    /// Returns how long after the checkpoint the newest replayed log was last modified. Without a checkpoint,
+    /// the time is measured from the first replayed log [XFER-32].
     pub(super) fn checkpoint_lag(&self) -> Duration {
         let modified = |name| self.listing.modified(name);
         let newest = self.logs.last().and_then(|log| modified(FileName::Log(log.indexed.name)));
@@ -260,8 +268,8 @@ impl<'a> Replay<'a> {
         newest.zip(older).map_or(Duration::ZERO, |(newest, older)| newest.saturating_sub(older))
     }
 
-    /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A failure does not stop startup
-    /// [HARD-362].
+    /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A
+    /// failure does not stop startup [HARD-362].
     fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
         if self.refused.iter().any(|(decree, _)| *decree >= self.executed) {
             return self.save_for_nothing(target);
@@ -286,8 +294,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Asks the application to save its state, as the legacy library does, but discards the output. A real checkpoint could overwrite one
-    /// that the application has refused to load, or cause its deletion.
+    /// Asks the application to save its state, as the legacy library does, but discards the output. A real
+    /// checkpoint could overwrite one that the application has refused to load, or cause its deletion.
     fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
         let decree = self.executed;
         let size = self.listing.size(FileName::Checkpoint(self.executed));
@@ -318,7 +326,8 @@ impl<'a> Replay<'a> {
         Ok(Some(Loaded { info, version, promised, next_vote, copied: false }))
     }
 
-    /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was loaded from a copied checkpoint.
+    /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was
+    /// loaded from a copied checkpoint.
     fn replace_accepted(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
         self.accepted = empty_vote(self.settings.version, self.settings.member, Decree::ZERO, number)?;
@@ -339,13 +348,14 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
-            // Set aside empty logs that are named after a higher decree than the vote's. Otherwise such a log would later be mistaken for
-            // the log that follows a newer checkpoint.
+            // Set aside empty logs that are named after a higher decree than the vote's. Otherwise such a log
+            // would later be mistaken for the log that follows a newer checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
             self.repeating.extend(emptied.map(|log| log.indexed.name));
-            // If a log is already named after the vote's decree, the vote will be appended to that log [HARD-371]. Fail if the vote cannot
-            // follow the log's last record, because the log is then misnamed [STOR-17].
+            // If a log is already named after the vote's decree, the vote will be appended to that
+            // log [HARD-371]. Fail if the vote cannot follow the log's last record, because the log is then
+            // misnamed [STOR-17].
             let goes_on = self.logs.iter().find(|log| log.indexed.name == found.decree);
             if let Some(log) = goes_on.filter(|log| !log.indexed.takes(found.decree)) {
                 let path = self.path.join(FileName::Log(found.decree).to_string());
@@ -366,8 +376,9 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Uses the caller's initial members if the checkpoint has supplied no members [STOR-64]. This must run before the logs are read,
-    /// because the replay may save a checkpoint, which stores the members [XFER-46].
+    /// Uses the caller's initial members if the checkpoint has supplied no members [STOR-64]. This must run
+    /// before the logs are read, because the replay may save a checkpoint, which stores the
+    /// members [XFER-46].
     fn take_initial_members(&mut self) {
         if let Some(members) = &self.settings.initial_members
             && self.state_configuration.members.nodes.is_empty()
@@ -392,8 +403,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Builds a vote with no requests and the empty ballot. A replica that has not accepted any vote uses this placeholder as its accepted
-/// vote.
+/// Builds a vote with no requests and the empty ballot. A replica that has not accepted any vote uses this
+/// placeholder as its accepted vote.
 fn empty_vote(
     version: ProtocolVersion,
     member: MemberId,

@@ -1,4 +1,5 @@
-//! Restart: restores the engine's initial state from a working directory and opens the log for appending [STOR-59].
+//! Restart: restores the engine's initial state from a working directory and opens the log for
+//! appending [STOR-59].
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -29,12 +30,13 @@ pub struct RestoreSettings {
     pub initial_members: Option<Arc<MemberSet>>,
     /// Which old checkpoints and logs to keep after the replay has saved a checkpoint.
     pub retention: Retention,
-    /// If true, startup fails when the last log record is complete but has a wrong checksum. If false, the record is dropped, although it
-    /// may have been acknowledged [HARD-34].
+    /// If true, startup fails when the last log record is complete but has a wrong checksum. If false, the
+    /// record is dropped, although it may have been acknowledged [HARD-34].
     pub refuse_damaged_tail: bool,
-    /// The number of zero bytes to preallocate in the log at a time; see [`Preallocation`](super::Preallocation). The existing log must
-    /// have been written with the same setting. With 0, log files end with their last record. A cluster with legacy members must use 0
-    /// [DEC-20].
+    /// The number of zero bytes to preallocate in the log at a time; see
+    /// [`Preallocation`](super::Preallocation). The existing log must have been written with the same
+    /// setting. With 0, log files end with their last record. A cluster with legacy members must use
+    /// 0 [DEC-20].
     pub zeroes_ahead: usize,
 }
 
@@ -49,13 +51,15 @@ pub enum SaveAnswer {
     Failed,
 }
 
-/// The application callbacks that a replica uses while it restarts. All calls are made in order, from one thread.
+/// The application callbacks that a replica uses while it restarts. All calls are made in order, from one
+/// thread.
 pub trait RestoreTarget {
-    /// Loads the state of a checkpoint, or the initial state. If this method returns false, the restart tries an older checkpoint.
+    /// Loads the state of a checkpoint, or the initial state. If this method returns false, the restart tries
+    /// an older checkpoint.
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool;
 
-    /// Returns whether the application itself has failed. In that case a failed `load` does not mean that the checkpoint is unusable, so
-    /// the restart ends without trying an older checkpoint.
+    /// Returns whether the application itself has failed. In that case a failed `load` does not mean that the
+    /// checkpoint is unusable, so the restart ends without trying an older checkpoint.
     fn has_failed(&self) -> bool {
         false
     }
@@ -65,8 +69,8 @@ pub trait RestoreTarget {
         None
     }
 
-    /// Reports the configuration in which the replay starts. This is called before the first `load`, and again after the last `load`. The
-    /// member list is empty unless a checkpoint has supplied it [API-93].
+    /// Reports the configuration in which the replay starts. This is called before the first `load`, and
+    /// again after the last `load`. The member list is empty unless a checkpoint has supplied it [API-93].
     fn configured(&mut self, configuration: &Configuration) {
         let _ = configuration;
     }
@@ -100,8 +104,9 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Reads the accepted votes between the last executed decree and the newest vote. Such votes exist only if the newest vote is linked to
-    /// its predecessor, which allows pipelining. Pass the votes to the engine after [`Engine::recover`](crate::engine::Engine::recover).
+    /// Reads the accepted votes between the last executed decree and the newest vote. Such votes exist only
+    /// if the newest vote is linked to its predecessor, which allows pipelining. Pass the votes to the engine
+    /// after [`Engine::recover`](crate::engine::Engine::recover).
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -123,11 +128,12 @@ impl Restored {
     }
 }
 
-/// A function that restarts from a directory: [`restore`], or its counterpart for another implementation of the consensus protocol.
+/// A function that restarts from a directory: [`restore`], or its counterpart for another implementation of
+/// the consensus protocol.
 pub type Restore = fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
-/// Restores a replica: loads the newest usable checkpoint into `target`, replays the logs, truncates a torn tail and
-/// opens the log for appending [STOR-59] [XFER-44].
+/// Restores a replica: loads the newest usable checkpoint into `target`, replays the logs, truncates a torn
+/// tail and opens the log for appending [STOR-59] [XFER-44].
 ///
 /// # Errors
 /// When the files do not allow a safe start. Then no file was deleted.
@@ -139,12 +145,13 @@ pub fn restore(
     restore_with(directory, settings, target, Help::None)
 }
 
-/// Like [`restore`], but for a replica with peers. If a damaged checkpoint covers decrees that the logs lack, the replica starts from an
-/// older state. It fetches the missing decrees from its peers before it votes [HARD-374].
+/// Like [`restore`], but for a replica with peers. If a damaged checkpoint covers decrees that the logs lack,
+/// the replica starts from an older state. It fetches the missing decrees from its peers before it
+/// votes [HARD-374].
 ///
 /// # Errors
-/// Like [`restore`]. Also fails if the checkpoint is damaged and there is no log, because no file then shows what this replica has
-/// accepted [HARD-69].
+/// Like [`restore`]. Also fails if the checkpoint is damaged and there is no log, because no file then shows
+/// what this replica has accepted [HARD-69].
 pub fn restore_or_learn(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -153,8 +160,9 @@ pub fn restore_or_learn(
     restore_with(directory, settings, target, Help::Checkpoints)
 }
 
-/// Like [`restore_or_learn`], but also tolerates a damaged log. The replica keeps the records before the damage, and renames the damaged
-/// files to `.unreachable`. It does not vote until it has fetched all missing entries. A damaged promise file is replaced in the same way.
+/// Like [`restore_or_learn`], but also tolerates a damaged log. The replica keeps the records before the
+/// damage, and renames the damaged files to `.unreachable`. It does not vote until it has fetched all missing
+/// entries. A damaged promise file is replaced in the same way.
 ///
 /// # Errors
 /// Like [`restore`]. I/O errors do not count as damage: the files may be intact.
@@ -187,8 +195,8 @@ fn restore_with(
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
     sync_used(directory, &replay)?;
-    // The replica relies on names from here on that an earlier process may not have synced [STOR-19] [HARD-50]. A new
-    // directory is synced below, with its first log.
+    // The replica relies on names from here on that an earlier process may not have
+    // synced [STOR-19] [HARD-50]. A new directory is synced below, with its first log.
     if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
         directory.disk().sync_dir(path).map_err(failed)?;
     }
@@ -198,8 +206,8 @@ fn restore_with(
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
-    // If the application has refused a checkpoint, the wrong build may be running. So delete nothing that the next build may need
-    // [HARD-374].
+    // If the application has refused a checkpoint, the wrong build may be running. So delete nothing that the
+    // next build may need [HARD-374].
     if !replay.saved.is_empty() && replay.refused.is_empty() {
         // Deleting is best effort. The remaining files are deleted after the next checkpoint [STOR-58].
         drop(directory.retain_from(settings.retention, log.index().oldest()));
@@ -222,8 +230,8 @@ fn restore_with(
     Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
 }
 
-/// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if the caller allows repairs, the damaged
-/// file is replaced by one that makes the replica learn everything again.
+/// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if the
+/// caller allows repairs, the damaged file is replaced by one that makes the replica learn everything again.
 fn read_or_replace_promise(
     directory: &Directory,
     help: Help,
@@ -244,11 +252,11 @@ fn read_or_replace_promise(
     }
 }
 
-/// Makes the newest log durable before the replay relies on its contents. After a failed write, the end of the log
-/// may exist only in the page cache, and no later sync reports that [HARD-63].
+/// Makes the newest log durable before the replay relies on its contents. After a failed write, the end of
+/// the log may exist only in the page cache, and no later sync reports that [HARD-63].
 ///
-/// This affects only the last bytes of the newest log. [`LogWriter`] and the restart make a log durable before they
-/// start the next one, and a checkpoint is durable before it gets its name.
+/// This affects only the last bytes of the newest log. [`LogWriter`] and the restart make a log durable
+/// before they start the next one, and a checkpoint is durable before it gets its name.
 fn make_newest_durable(
     directory: &Directory,
     listing: &Listing,
@@ -276,10 +284,11 @@ fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreEr
         let synced = match directory.disk().try_open(&path, OpenMode::Write) {
             // A sync needs write access on Windows, which a backup that reads the file may deny for hours.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),
-            // Skip the sync if this process may not write the file. The file belongs to another user, who is responsible for syncing it.
+            // Skip the sync if this process may not write the file. The file belongs to another user, who is
+            // responsible for syncing it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            // If the sync fails, rewrite the file now. The system reports a write error only once, so a sync after the next restart would
-            // not reveal the error.
+            // If the sync fails, rewrite the file now. The system reports a write error only once, so a sync
+            // after the next restart would not reveal the error.
             opened => opened.and_then(|file| file.sync().or_else(|_| file.rewrite(0))),
         };
         synced.map_err(|error| RestoreError::new(path, error))?;
@@ -339,9 +348,9 @@ fn create(
     Ok(writer(directory, settings, vec![log.clone()], &log))
 }
 
-/// Opens the log for appending when the checkpoint is ahead of all logs. The log is named after the decree that follows the checkpoint. If
-/// that log exists, its records are kept [HARD-371]. The promised ballot is persisted again if neither this log nor the checkpoint holds it
-/// [HARD-40] [HARD-41].
+/// Opens the log for appending when the checkpoint is ahead of all logs. The log is named after the decree
+/// that follows the checkpoint. If that log exists, its records are kept [HARD-371]. The promised ballot is
+/// persisted again if neither this log nor the checkpoint holds it [HARD-40] [HARD-41].
 fn open_ahead(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -361,8 +370,8 @@ fn open_ahead(
     }
     let uncovered = replay.promised > covered;
     if uncovered {
-        // This must happen before the new log exists. After a crash the log may lack the record below, and the next
-        // start would not read the old logs.
+        // This must happen before the new log exists. After a crash the log may lack the record below, and
+        // the next start would not read the old logs.
         let promise = Promise { promised: replay.promised, relearn: None };
         directory.remember(promise).map_err(|error| RestoreError::new(directory.path(), error))?;
     }
@@ -382,8 +391,9 @@ fn open_ahead(
         let number = replay.voting_configuration.number;
         let header = Header::new(version, replay.promised.member, name, number, replay.promised);
         let prepare = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
-        // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in protocol versions 1 and 2.
-        // Their checkpoints cannot store a promise, so the Prepare would make a legacy replica fail at its next checkpoint.
+        // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in
+        // protocol versions 1 and 2. Their checkpoints cannot store a promise, so the Prepare would make a
+        // legacy replica fail at its next checkpoint.
         if loaded.version.has_configuration() && prepare.encode().is_ok() {
             log.append(&prepare, None).map_err(fail)?;
         }
@@ -392,7 +402,8 @@ fn open_ahead(
     Ok(log)
 }
 
-/// Truncates the log durably after the last accepted record, before anything is appended [HARD-32] [HARD-367].
+/// Truncates the log durably after the last accepted record, before anything is
+/// appended [HARD-32] [HARD-367].
 fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> Result<(), RestoreError> {
     let path = directory.file(FileName::Log(log.indexed.name));
     let kept = if log.is_damaged {
@@ -413,9 +424,9 @@ fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> R
     Ok(())
 }
 
-/// Sets aside the logs that follow a gap [HARD-374] or damage, and the logs that duplicate others. First persists the promised ballot and
-/// any data loss, because these may be known only from discarded records or obsolete logs. `known` is the current content of the promise
-/// file.
+/// Sets aside the logs that follow a gap [HARD-374] or damage, and the logs that duplicate others. First
+/// persists the promised ballot and any data loss, because these may be known only from discarded records or
+/// obsolete logs. `known` is the current content of the promise file.
 fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
     let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
     let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;
@@ -424,8 +435,8 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     }
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
-    // Record the data loss in the promise file before the name of the newest log is removed from the progress file. Without that name, the
-    // replica might not detect the loss at its next start.
+    // Record the data loss in the promise file before the name of the newest log is removed from the progress
+    // file. Without that name, the replica might not detect the loss at its next start.
     let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
     if replay.is_lost() {
         keep(replay.progress)?;

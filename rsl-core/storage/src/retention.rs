@@ -16,8 +16,8 @@ use crate::types::Decree;
 pub struct Retention {
     /// The number of checkpoint files to keep, at least 1. Legacy: m_maxCheckpoints, default 4.
     pub max_checkpoints: usize,
-    /// The number of log files to keep, at least 1. Older logs are deleted only if every checkpoint covers them.
-    /// Legacy: m_maxLogs, default 10.
+    /// The number of log files to keep, at least 1. Older logs are deleted only if every checkpoint covers
+    /// them. Legacy: m_maxLogs, default 10.
     pub max_logs: usize,
 }
 
@@ -56,24 +56,27 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     names
 }
 
-/// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. If no log record were left, a restarting replica
-/// would conclude that it has lost its logs [HARD-398].
+/// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. If no log record
+/// were left, a restarting replica would conclude that it has lost its logs [HARD-398].
 fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
     let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
     used.map_or(needed, |used| needed.min(*used))
 }
 
 impl Directory {
-    /// Like [`retain_from`](Self::retain_from), for use when nothing reads the logs that the checkpoints cover.
+    /// Like [`retain_from`](Self::retain_from), for use when nothing reads the logs that the checkpoints
+    /// cover.
     pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
         self.retain_from(retention, Decree(u64::MAX))
     }
 
-    /// Deletes obsolete files. Call this after a new checkpoint is durable. The log `needed` and all later logs are kept, because the new
-    /// checkpoint may have been copied from another member, and the application may not have reached its decree yet.
+    /// Deletes obsolete files. Call this after a new checkpoint is durable. The log `needed` and all later
+    /// logs are kept, because the new checkpoint may have been copied from another member, and the
+    /// application may not have reached its decree yet.
     ///
     /// # Errors
-    /// This function does not fail. It returns the files that could not be deleted or listed [STOR-58] [HARD-362].
+    /// This function does not fail. It returns the files that could not be deleted or
+    /// listed [STOR-58] [HARD-362].
     pub fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
         self.retain_slowly(retention, needed, &mut || {})
     }
@@ -88,7 +91,8 @@ impl Directory {
         self.retain_beside(retention, needed, &[], pause)
     }
 
-    /// Like [`retain_slowly`](Self::retain_slowly), but keeps the checkpoints in `lent`, which other members are still copying.
+    /// Like [`retain_slowly`](Self::retain_slowly), but keeps the checkpoints in `lent`, which other members
+    /// are still copying.
     pub fn retain_beside(
         &self,
         retention: Retention,
@@ -102,8 +106,9 @@ impl Directory {
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
         let needed = with_last_record(&listing, needed);
-        // Delete a copied checkpoint's marker file only if an earlier clean-up has durably deleted all logs before that checkpoint. Always
-        // keep the newest checkpoint's marker, because it also records that the checkpoint has been used [V7-48].
+        // Delete a copied checkpoint's marker file only if an earlier clean-up has durably deleted all logs
+        // before that checkpoint. Always keep the newest checkpoint's marker, because it also records that
+        // the checkpoint has been used [V7-48].
         let marks = listing.copy_marks().filter(|mark| {
             listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
         });
@@ -119,8 +124,9 @@ impl Directory {
             .collect()
     }
 
-    /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The checkpoint `current`, later ones,
-    /// and the logs from `needed` on stay. Returns false if not enough space can be freed.
+    /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The
+    /// checkpoint `current`, later ones, and the logs from `needed` on stay. Returns false if not enough
+    /// space can be freed.
     pub fn make_room(&self, wanted: u64, current: Option<Decree>, needed: Decree) -> bool {
         // A file system that does not report its free space is taken to have enough.
         while self.free_space().is_ok_and(|free| free < wanted) {
@@ -128,8 +134,8 @@ impl Directory {
                 return false;
             };
             let path = self.file(name);
-            // Sync each deletion. Otherwise a deleted checkpoint could reappear after a power failure, without the logs that are deleted
-            // next.
+            // Sync each deletion. Otherwise a deleted checkpoint could reappear after a power failure,
+            // without the logs that are deleted next.
             match self.disk.try_remove(&path).and_then(|()| self.disk.sync_dir(self.path())) {
                 Ok(()) => {
                     tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early")
@@ -154,15 +160,16 @@ impl Directory {
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }
 
-    /// Frees disk space before startup, by deleting the oldest files until `wanted` bytes are free. Keeps two intact checkpoints and their
-    /// logs, because the application may reject the newer checkpoint. Ignores errors, because startup will hit and report the same errors.
+    /// Frees disk space before startup, by deleting the oldest files until `wanted` bytes are free. Keeps two
+    /// intact checkpoints and their logs, because the application may reject the newer checkpoint. Ignores
+    /// errors, because startup will hit and report the same errors.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
         let is_usable = |decree: &Decree| {
             let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
-            // Do not count a checkpoint that was saved during an upgrade. The service may have been rolled back to an earlier build, which
-            // would refuse that checkpoint [V7-63].
+            // Do not count a checkpoint that was saved during an upgrade. The service may have been rolled
+            // back to an earlier build, which would refuse that checkpoint [V7-63].
             open().is_ok_and(|state| !beginning(state).starts_with(SAVED_BY))
                 && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
         };

@@ -55,8 +55,9 @@ impl From<EncodeError> for RewriteError {
     }
 }
 
-/// A writer for a new checkpoint file, to which the caller writes the application state. The header is written last, so that an incomplete
-/// file is never a valid checkpoint. Dropping an unfinished writer removes the file [HARD-536].
+/// A writer for a new checkpoint file, to which the caller writes the application state. The header is
+/// written last, so that an incomplete file is never a valid checkpoint. Dropping an unfinished writer
+/// removes the file [HARD-536].
 pub struct CheckpointRewrite {
     disk: Arc<dyn Disk>,
     file: Arc<dyn DiskFile>,
@@ -145,10 +146,12 @@ impl CheckpointRewrite {
         Ok(())
     }
 
-    /// Writes and syncs the rest of the state, and then the header. Finally verifies the file by reading it as a starting replica would.
+    /// Writes and syncs the rest of the state, and then the header. Finally verifies the file by reading it
+    /// as a starting replica would.
     ///
     /// # Errors
-    /// When the device fails, or the data read back differs from the data written. The file is then not a valid checkpoint.
+    /// When the device fails, or the data read back differs from the data written. The file is then not a
+    /// valid checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
         self.put_block()?;
         if self.header.version.has_string_ids() {
@@ -190,15 +193,15 @@ impl Write for CheckpointRewrite {
 impl Drop for CheckpointRewrite {
     fn drop(&mut self) {
         if !self.finished {
-            // Ignore a failure to remove the file. `drop` cannot return an error, and a file without a header cannot be mistaken for a
-            // checkpoint.
+            // Ignore a failure to remove the file. `drop` cannot return an error, and a file without a header
+            // cannot be mistaken for a checkpoint.
             let _ = self.disk.remove(&self.path);
         }
     }
 }
 
-/// Creates the checkpoint `<dir>/<executed>.codex` with the configuration number `number`. `fill` writes the application state. The file
-/// gets its final name only when it is complete [STOR-71] [HARD-60].
+/// Creates the checkpoint `<dir>/<executed>.codex` with the configuration number `number`. `fill` writes the
+/// application state. The file gets its final name only when it is complete [STOR-71] [HARD-60].
 ///
 /// # Errors
 /// When members are missing or cannot be used, or the disk or `fill` fails. Then no file is created.
@@ -255,8 +258,8 @@ pub fn made_header(
     })
 }
 
-/// Returns whether a tool created this header with [`made_header`]. Such a header has ballot 1 at the start of a configuration. A replica's
-/// own checkpoint always has a higher ballot after a membership change.
+/// Returns whether a tool created this header with [`made_header`]. Such a header has ballot 1 at the start
+/// of a configuration. A replica's own checkpoint always has a higher ballot after a membership change.
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let executed = header.executed;
     let ballot = header.next_vote.ballot();
@@ -265,8 +268,8 @@ pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
 }
 
-/// Returns a copy of the checkpoint header `old` with its member list replaced. If `version` is given, the version is replaced too. The
-/// next vote stays unchanged [STOR-72] [STOR-73].
+/// Returns a copy of the checkpoint header `old` with its member list replaced. If `version` is given, the
+/// version is replaced too. The next vote stays unchanged [STOR-72] [STOR-73].
 ///
 /// # Errors
 /// When the members, or the ids in the header, cannot be used in that version.
@@ -297,8 +300,8 @@ pub fn changed_header(
     Ok(header)
 }
 
-/// Replaces the members in a checkpoint file, and its version if `version` is given. The state and the next vote stay
-/// unchanged [API-43] [HARD-538].
+/// Replaces the members in a checkpoint file, and its version if `version` is given. The state and the next
+/// vote stay unchanged [API-43] [HARD-538].
 ///
 /// # Errors
 /// Like [`changed_header`], and when the disk fails. Then the file stays unchanged.
@@ -311,8 +314,9 @@ pub fn change_checkpoint(
     rewrite(disk, path, path, version, members, PendingChange::Keep)
 }
 
-/// Like [`change_checkpoint`], but for a new replica set. If the checkpoint's next vote is a reconfiguration, the members in that vote are
-/// replaced too. Otherwise a replica that started from the file would propose the old members again.
+/// Like [`change_checkpoint`], but for a new replica set. If the checkpoint's next vote is a reconfiguration,
+/// the members in that vote are replaced too. Otherwise a replica that started from the file would propose
+/// the old members again.
 ///
 /// # Errors
 /// Like [`change_checkpoint`].
@@ -361,7 +365,8 @@ pub(super) fn rewrite(
         }
     }
     mark_intent(&**disk, parent(target), &header)?;
-    // The closure owns the source file and closes it on return, because Windows may refuse to replace an open file.
+    // The closure owns the source file and closes it on return, because Windows may refuse to replace an open
+    // file.
     replace(disk, target, header, move |file| {
         let mut buffer = vec![0; 1 << 20];
         loop {
@@ -374,8 +379,8 @@ pub(super) fn rewrite(
     })
 }
 
-/// Writes a marker file if the member list in `header` differs from another checkpoint's list in exactly one bit. The marker tells a
-/// starting replica that the difference is intended, and is not damage [HARD-68].
+/// Writes a marker file if the member list in `header` differs from another checkpoint's list in exactly one
+/// bit. The marker tells a starting replica that the difference is intended, and is not damage [HARD-68].
 fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> io::Result<()> {
     let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
     let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);
@@ -416,7 +421,8 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Renames a complete file durably. If that fails, the file is removed.
 pub(super) fn publish(disk: &Arc<dyn Disk>, temporary: &Path, path: &Path) -> io::Result<()> {
     disk.rename(temporary, path).inspect_err(|_| {
-        // Ignore a failure to remove the file. A leftover `.tmp` file is never mistaken for a log or a checkpoint.
+        // Ignore a failure to remove the file. A leftover `.tmp` file is never mistaken for a log or a
+        // checkpoint.
         let _ = disk.remove(temporary);
     })?;
     disk.sync_dir(parent(path))

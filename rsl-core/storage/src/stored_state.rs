@@ -1,6 +1,7 @@
-//! Supports applications that keep their state on disk themselves. Their checkpoints hold only a *pointer*: the log position up to which
-//! the state was durable. After a restart, the replica executes the entries after the state's own position. If the state is behind the
-//! pointer, the replica copies the state from another member.
+//! Supports applications that keep their state on disk themselves. Their checkpoints hold only a *pointer*:
+//! the log position up to which the state was durable. After a restart, the replica executes the entries
+//! after the state's own position. If the state is behind the pointer, the replica copies the state from
+//! another member.
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
@@ -10,8 +11,8 @@ use crate::engine::Recovered;
 use crate::format::Lineage;
 use crate::types::{Ballot, Decree, Fork, SetId};
 
-/// The first bytes of a checkpoint body that holds only the log position of a state on disk. They are followed by the set's identity (or
-/// zeroes) and the decree.
+/// The first bytes of a checkpoint body that holds only the log position of a state on disk. They are
+/// followed by the set's identity (or zeroes) and the decree.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
 const POINTER: usize = 8 + StoredPosition::SIZE;
 
@@ -35,11 +36,12 @@ impl StoredPosition {
     /// The size of an encoded position in bytes.
     pub const SIZE: usize = 24;
 
-    /// A special position that marks a partly loaded state. No request may be executed on such a state, so it must be distinguished from an
-    /// empty state.
+    /// A special position that marks a partly loaded state. No request may be executed on such a state, so it
+    /// must be distinguished from an empty state.
     pub const LOADING: StoredPosition = StoredPosition { set: None, decree: Decree(u64::MAX) };
 
-    /// Whether this position marks a partly loaded state. Only the decree is compared with [`LOADING`](Self::LOADING).
+    /// Whether this position marks a partly loaded state. Only the decree is compared with
+    /// [`LOADING`](Self::LOADING).
     #[must_use]
     pub const fn is_loading(&self) -> bool {
         self.decree.0 == Self::LOADING.decree.0
@@ -65,8 +67,9 @@ impl StoredPosition {
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
-    /// Writes this position as the body of the checkpoint for decree `at`. The written decree is capped at `at`, because the application's
-    /// state on disk may be ahead of the checkpoint after a restart, or after the state was copied from another member.
+    /// Writes this position as the body of the checkpoint for decree `at`. The written decree is capped at
+    /// `at`, because the application's state on disk may be ahead of the checkpoint after a restart, or after
+    /// the state was copied from another member.
     ///
     /// # Errors
     /// When writing to `into` fails.
@@ -75,8 +78,9 @@ impl StoredPosition {
         into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
     }
 
-    /// Reads the log position that a checkpoint holds in place of the state, if the application keeps its state on disk. Returns `None` if
-    /// the checkpoint holds the full state; the caller can then still read that state.
+    /// Reads the log position that a checkpoint holds in place of the state, if the application keeps its
+    /// state on disk. Returns `None` if the checkpoint holds the full state; the caller can then still read
+    /// that state.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -103,17 +107,20 @@ pub struct Mismatch {
     is_foreign: bool,
 }
 
-/// The facts about a member directory that are used to check whether the application's state on disk belongs to that directory.
+/// The facts about a member directory that are used to check whether the application's state on disk belongs
+/// to that directory.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// The identity of the directory's set, and the earlier sets from which that set descends. `None` if the set has no identity.
+    /// The identity of the directory's set, and the earlier sets from which that set descends. `None` if the
+    /// set has no identity.
     pub lineage: Option<Lineage>,
-    /// True if no replica is known to have voted from this directory, for example because a tool has just created it. If the application's
-    /// state on disk is ahead of the log in such a directory, the cause cannot be lost log entries.
+    /// True if no replica is known to have voted from this directory, for example because a tool has just
+    /// created it. If the application's state on disk is ahead of the log in such a directory, the cause
+    /// cannot be lost log entries.
     pub is_unused: bool,
-    /// Whether the member list given at startup differs from the list under which the replica has voted. Saving a checkpoint would make the
-    /// given list permanent.
+    /// Whether the member list given at startup differs from the list under which the replica has voted.
+    /// Saving a checkpoint would make the given list permanent.
     pub has_other_list: bool,
 }
 
@@ -128,14 +135,14 @@ impl Provenance {
         self.lineage.as_ref().map_or(&[], |lineage| &lineage.forks)
     }
 
-    /// Returns true if the stored state belongs to an unrelated set. Also returns true if this set was forked from the state's set, but the
-    /// state is newer than the fork [V7-45].
+    /// Returns true if the stored state belongs to an unrelated set. Also returns true if this set was forked
+    /// from the state's set, but the state is newer than the fork [V7-45].
     fn is_foreign(&self, stored: StoredPosition, pointer: Option<StoredPosition>) -> bool {
         let Some(set) = stored.set.filter(|set| Some(*set) != self.set()) else { return false };
         match self.forks().iter().find(|fork| fork.parent == set) {
             Some(fork) => stored.decree > fork.decree,
-            // Earlier releases did not record in the identity file which old set a set was recovered from. In their directories, only the
-            // checkpoint names the old set.
+            // Earlier releases did not record in the identity file which old set a set was recovered from. In
+            // their directories, only the checkpoint names the old set.
             None => pointer.and_then(|pointer| pointer.set) != Some(set),
         }
     }
@@ -148,19 +155,21 @@ pub struct Resume {
     /// The identity of the set that the member directory belongs to.
     set: Option<SetId>,
     is_foreign: bool,
-    /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly loaded, or may be left over from
-    /// before a restore.
+    /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly
+    /// loaded, or may be left over from before a restore.
     is_short: bool,
     /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
     is_whole: bool,
     /// See [`Provenance::is_unused`].
     is_unused: bool,
-    /// Whether the application's state on disk is past the decree at which a recovery created this set from an old set.
+    /// Whether the application's state on disk is past the decree at which a recovery created this set from
+    /// an old set.
     is_after_fork: bool,
 }
 
 impl Resume {
-    /// Like [`of`](Self::of), but assumes that the directory belongs to `set` and that a replica has already voted from it.
+    /// Like [`of`](Self::of), but assumes that the directory belongs to `set` and that a replica has already
+    /// voted from it.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -188,9 +197,10 @@ impl Resume {
         let is_whole = executed.is_some() && pointer.is_none();
         let is_loading = stored.is_loading();
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // Distrust an application state on disk that may be left over from before a backup was restored. The state's decree can look valid,
-        // because the restored log extends one decree past the backup, or up to the restore point. But the restore may have dropped
-        // requests from the log's last decree, and the old state may include those requests.
+        // Distrust an application state on disk that may be left over from before a backup was restored. The
+        // state's decree can look valid, because the restored log extends one decree past the backup, or up
+        // to the restore point. But the restore may have dropped requests from the log's last decree, and the
+        // old state may include those requests.
         let is_nameless = stored.set.is_none() && directory.set().is_some();
         let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
@@ -216,8 +226,8 @@ impl Resume {
         self.is_short && !self.is_whole
     }
 
-    /// Returns the decree up to which the replay skips execution. The application has either executed those decrees already, or has no
-    /// usable state to execute them on.
+    /// Returns the decree up to which the replay skips execution. The application has either executed those
+    /// decrees already, or has no usable state to execute them on.
     #[must_use]
     pub const fn skips_through(&self) -> Decree {
         if self.is_foreign || self.lacks_state() {
@@ -229,14 +239,16 @@ impl Resume {
         }
     }
 
-    /// The last decree that the application's state on disk includes, or 0 if that state is only partly loaded.
+    /// The last decree that the application's state on disk includes, or 0 if that state is only partly
+    /// loaded.
     #[must_use]
     pub const fn stored_decree(&self) -> Decree {
         self.stored.decree
     }
 
-    /// Checks the application's state on disk against the log. A replica executes only decrees that are in its own log. So the state may be
-    /// ahead of the log only if the member has run before and has recorded a loss of log entries.
+    /// Checks the application's state on disk against the log. A replica executes only decrees that are in
+    /// its own log. So the state may be ahead of the log only if the member has run before and has recorded a
+    /// loss of log entries.
     ///
     /// # Errors
     /// When the state belongs to another set, or is ahead of the log without such a loss.

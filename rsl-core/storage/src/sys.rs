@@ -9,12 +9,13 @@ use std::time::Duration;
 #[cfg(windows)]
 pub(super) use crate::windows::sharing::{briefly, open, open_lock, remove, rename};
 
-/// The maximum time to wait for a directory lock. It is zero on Unix, which releases a lock as soon as the process that holds it ends.
+/// The maximum time to wait for a directory lock. It is zero on Unix, which releases a lock as soon as the
+/// process that holds it ends.
 #[cfg(unix)]
 pub(super) const LOCK_TIMEOUT: Duration = Duration::ZERO;
 
-/// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has ended, and a restarted replica
-/// must be able to lock its directory.
+/// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has
+/// ended, and a restarted replica must be able to lock its directory.
 #[cfg(windows)]
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -42,8 +43,8 @@ pub(super) fn write_some_at(file: &File, offset: u64, bytes: &[u8]) -> io::Resul
     std::os::windows::fs::FileExt::seek_write(file, bytes, offset)
 }
 
-/// Writes with direct I/O. Returns false if the file system or the device rejects direct I/O for this write, for example because the device
-/// has 4 KiB sectors.
+/// Writes with direct I/O. Returns false if the file system or the device rejects direct I/O for this write,
+/// for example because the device has 4 KiB sectors.
 #[cfg(target_os = "linux")]
 pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<bool> {
     use std::cell::RefCell;
@@ -52,11 +53,12 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
 
     use memmap2::{Advice, MmapMut};
 
-    /// The size of a huge page. A device writes one such page up to twice as fast as the same bytes in scattered small pages.
+    /// The size of a huge page. A device writes one such page up to twice as fast as the same bytes in
+    /// scattered small pages.
     const PIECE: usize = 2 * 1024 * 1024;
     thread_local! {
-        /// The buffer for direct writes. It is twice as long as `PIECE`, so that it always contains `PIECE` bytes that are aligned to a
-        /// huge page. The rest is never touched, and takes no memory.
+        /// The buffer for direct writes. It is twice as long as `PIECE`, so that it always contains `PIECE`
+        /// bytes that are aligned to a huge page. The rest is never touched, and takes no memory.
         static BUFFER: RefCell<Option<MmapMut>> = RefCell::new(MmapMut::map_anon(2 * PIECE).ok().inspect(|buffer| {
             // This is a hint: small pages work too.
             let _ = buffer.advise(Advice::HugePage);
@@ -116,11 +118,12 @@ pub(super) fn discard(file: &File, offset: u64, length: u64) {
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn discard(_file: &File, _offset: u64, _length: u64) {}
 
-/// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the device again. Without a length, the
-/// range extends to the end of the file.
+/// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the
+/// device again. Without a length, the range extends to the end of the file.
 #[cfg(target_os = "linux")]
 pub(super) fn leave_cache(file: &File, offset: u64, length: Option<NonZeroU64>) {
-    // Ignore errors, because this call is only a hint. A file system without a backing device has only the cached copy anyway.
+    // Ignore errors, because this call is only a hint. A file system without a backing device has only the
+    // cached copy anyway.
     let _ = rustix::fs::fadvise(file, offset, length, rustix::fs::Advice::DontNeed);
 }
 
@@ -213,8 +216,9 @@ fn warn_of_names(directory: &Path, error: &io::Error) {
     });
 }
 
-/// Waits until the names in a directory are on stable storage. NTFS writes names to its own metadata journal. Flushing the directory
-/// flushes that journal, if the file system and the permissions of this process allow it.
+/// Waits until the names in a directory are on stable storage. NTFS writes names to its own metadata journal.
+/// Flushing the directory flushes that journal, if the file system and the permissions of this process allow
+/// it.
 #[cfg(windows)]
 pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     use std::os::windows::fs::OpenOptionsExt;

@@ -1,8 +1,9 @@
 //! The file system as the operator's tools use it.
 //!
-//! Root may run a tool in a directory that another user can write to. That user could replace any file with a symlink at any time. So every
-//! change is made through an open descriptor of the parent directory. Symlinks are not followed when a file is written or `Temp` is opened.
-//! New files and directories get the owner of their parent directory.
+//! Root may run a tool in a directory that another user can write to. That user could replace any file with a
+//! symlink at any time. So every change is made through an open descriptor of the parent directory. Symlinks
+//! are not followed when a file is written or `Temp` is opened. New files and directories get the owner of
+//! their parent directory.
 
 use std::io;
 use std::path::Path;
@@ -11,11 +12,12 @@ use std::sync::Arc;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 use super::os::OsDisk;
 
-/// The real file system, with the safeguards for symlinks and file ownership that a tool needs under `sudo`. On Windows it is like
-/// [`OsDisk`], but never waits long for a file that is in use.
+/// The real file system, with the safeguards for symlinks and file ownership that a tool needs under `sudo`.
+/// On Windows it is like [`OsDisk`], but never waits long for a file that is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToolDisk {
-    /// Used to modify an existing member directory. New files inherit the directory's permissions, so that the member can use them.
+    /// Used to modify an existing member directory. New files inherit the directory's permissions, so that
+    /// the member can use them.
     InPlace,
     /// Used to write a new copy of the application state. New files are accessible only to their owner.
     Private,
@@ -79,14 +81,15 @@ mod guarded {
     use crate::directory::parent;
     use crate::format::TEMP_DIRECTORY;
 
-    /// The flag for opening a directory only to reach the files in it. On Linux, `O_PATH` works even without permission to list the
-    /// directory.
+    /// The flag for opening a directory only to reach the files in it. On Linux, `O_PATH` works even without
+    /// permission to list the directory.
     #[cfg(target_os = "linux")]
     const SEARCH: OFlags = OFlags::PATH;
     #[cfg(not(target_os = "linux"))]
     const SEARCH: OFlags = OFlags::RDONLY;
 
-    /// Gives a clear error for a symbolic link that was not followed. The system reports it only as a loop, or as "not a directory".
+    /// Gives a clear error for a symbolic link that was not followed. The system reports it only as a loop,
+    /// or as "not a directory".
     fn explain(path: &Path, error: rustix::io::Errno) -> io::Error {
         if path.is_symlink() && error != rustix::io::Errno::EXIST {
             return io::Error::other(format!(
@@ -118,8 +121,8 @@ mod guarded {
         opened.map(File::from).map_err(|error| explain(path, error))
     }
 
-    /// Gives a new file or directory the same owner as its parent directory. With `ToolDisk::InPlace`, also copies the parent's
-    /// permissions, masked by `inherited`.
+    /// Gives a new file or directory the same owner as its parent directory. With `ToolDisk::InPlace`, also
+    /// copies the parent's permissions, masked by `inherited`.
     fn give_away(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
         let above = directory.metadata()?;
         // Only root may change the owner. If that fails, set only the group.
@@ -161,8 +164,8 @@ mod guarded {
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let source = find(from)?;
         let target = find(to)?;
-        // Limit the new file's permissions to those of the file that it replaces. Skip this if the new file has a second hard link, because
-        // the tool did not create such a file.
+        // Limit the new file's permissions to those of the file that it replaces. Skip this if the new file
+        // has a second hard link, because the tool did not create such a file.
         if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)
             && let Ok(new) = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Some(own) = new.metadata().ok().filter(|own| own.nlink() == 1)

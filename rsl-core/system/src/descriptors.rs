@@ -1,5 +1,5 @@
-//! Protects the library's file descriptors, which live in the service's process. A forked child must not keep them, and none may get the
-//! number of stdin, stdout or stderr.
+//! Protects the library's file descriptors, which live in the service's process. A forked child must not keep
+//! them, and none may get the number of stdin, stdout or stderr.
 
 #[cfg(unix)]
 pub use unix::{NotInherited, fill_standard_streams, for_each_not_inherited, placeholder};
@@ -11,15 +11,16 @@ mod unix {
     use std::os::fd::{AsRawFd, IntoRawFd as _, RawFd};
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// A bitmap of the descriptors that a forked child must not keep, sized for Linux's usual limit. It is a fixed array of atomics,
-    /// because a forked child may neither lock nor allocate.
+    /// A bitmap of the descriptors that a forked child must not keep, sized for Linux's usual limit. It is a
+    /// fixed array of atomics, because a forked child may neither lock nor allocate.
     static NOT_INHERITED: [AtomicU64; 1 << 14] = [const { AtomicU64::new(0) }; 1 << 14];
 
-    /// Marks a descriptor that a forked child process must not keep, so that [`for_each_not_inherited`] reports it. Drop this value before
-    /// closing the descriptor.
+    /// Marks a descriptor that a forked child process must not keep, so that [`for_each_not_inherited`]
+    /// reports it. Drop this value before closing the descriptor.
     ///
-    /// If the parent dies, a child that still holds a lock or a listening socket prevents the parent from restarting. A child that still
-    /// holds a connection keeps the peer from noticing that the parent has died.
+    /// If the parent dies, a child that still holds a lock or a listening socket prevents the parent from
+    /// restarting. A child that still holds a connection keeps the peer from noticing that the parent has
+    /// died.
     #[derive(Debug)]
     pub struct NotInherited(usize);
 
@@ -42,7 +43,8 @@ mod unix {
         }
     }
 
-    /// Calls `give_up` with each descriptor that a forked child process must not keep. Call this in the child.
+    /// Calls `give_up` with each descriptor that a forked child process must not keep. Call this in the
+    /// child.
     pub fn for_each_not_inherited(mut give_up: impl FnMut(RawFd)) {
         for (first, bits) in (0..).step_by(64).zip(&NOT_INHERITED) {
             let mut bits = bits.load(Ordering::SeqCst);
@@ -53,13 +55,15 @@ mod unix {
         }
     }
 
-    /// Opens `/dev/null` read-only, to occupy a file descriptor. Falls back to `/`, because a `chroot` may have no `/dev`.
+    /// Opens `/dev/null` read-only, to occupy a file descriptor. Falls back to `/`, because a `chroot` may
+    /// have no `/dev`.
     pub fn placeholder() -> io::Result<File> {
         File::open("/dev/null").or_else(|_| File::open("/"))
     }
 
-    /// Opens a placeholder file for each standard stream that the process has closed. Otherwise a log file could get the descriptor number
-    /// of that stream, and anything that the process prints would damage the file.
+    /// Opens a placeholder file for each standard stream that the process has closed. Otherwise a log file
+    /// could get the descriptor number of that stream, and anything that the process prints would damage the
+    /// file.
     pub fn fill_standard_streams() {
         while let Some(stream) = placeholder().ok().filter(|file| file.as_raw_fd() <= 2) {
             // The descriptor is leaked on purpose, so that it stays open.

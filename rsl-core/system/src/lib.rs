@@ -2,14 +2,16 @@
 //! waits for [`sockets`]. Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
-#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+// They panic if the output is closed or the disk is full [HARD-581].
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod descriptors;
 pub mod limits;
 pub mod sockets;
 pub mod threads;
 
-/// The id of the user whose process has connected to a local socket. Only Linux provides this id without unsafe code.
+/// The id of the user whose process has connected to a local socket. Only Linux provides this id without
+/// unsafe code.
 #[cfg(unix)]
 #[must_use]
 pub fn peer_user(stream: &std::os::unix::net::UnixStream) -> Option<u32> {

@@ -1,5 +1,6 @@
-//! The system's limits for this process: open files, threads and memory. This module raises a limit where it may, keeps descriptors free
-//! for the replica's own files, and names the limit in every error that a limit causes.
+//! The system's limits for this process: open files, threads and memory. This module raises a limit where it
+//! may, keeps descriptors free for the replica's own files, and names the limit in every error that a limit
+//! causes.
 
 use std::fs::File;
 use std::io;
@@ -8,11 +9,12 @@ use parking_lot::Mutex;
 
 use crate::descriptors;
 
-/// The value to which the open-file limit is raised. It is lower on macOS, which reports no hard limit but may reject values above
-/// `OPEN_MAX`. A rejected value would leave the limit at 256.
+/// The value to which the open-file limit is raised. It is lower on macOS, which reports no hard limit but
+/// may reject values above `OPEN_MAX`. A rejected value would leave the limit at 256.
 #[cfg(unix)]
 const FILES_WANTED: u64 = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
-/// The threshold for a low open-file limit. Below it, even a replica with few peers, clients and logs may run out of descriptors.
+/// The threshold for a low open-file limit. Below it, even a replica with few peers, clients and logs may run
+/// out of descriptors.
 #[cfg(unix)]
 const FEW_FILES: u64 = 256;
 
@@ -35,12 +37,12 @@ pub const fn memory() -> Option<u64> {
     None
 }
 
-/// Spare file descriptors. They allow a log, a checkpoint or a peer connection to be opened even if unknown hosts or the application's
-/// clients have used up all other descriptors [HARD-103].
+/// Spare file descriptors. They allow a log, a checkpoint or a peer connection to be opened even if unknown
+/// hosts or the application's clients have used up all other descriptors [HARD-103].
 static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));
 
-/// Opens a file or a socket that the replica cannot do without. If no descriptor is free, closes one of the spare descriptors that are kept
-/// for this purpose.
+/// Opens a file or a socket that the replica cannot do without. If no descriptor is free, closes one of the
+/// spare descriptors that are kept for this purpose.
 pub fn open_reserved<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     descriptors::fill_standard_streams();
     RESERVE.open(open).map_err(explain)
@@ -70,7 +72,8 @@ impl Reserve {
         }
     }
 
-    /// Opens spare file descriptors until this reserve holds `count` of them. Returns false if one cannot be opened.
+    /// Opens spare file descriptors until this reserve holds `count` of them. Returns false if one cannot be
+    /// opened.
     #[cfg(unix)]
     fn fill(&self, count: usize) -> bool {
         let mut held = self.0.lock();
@@ -90,8 +93,8 @@ fn reserved() -> usize {
     open_files().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
 }
 
-/// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the operator knows before a replica
-/// runs out of file descriptors and stops [HARD-103].
+/// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the
+/// operator knows before a replica runs out of file descriptors and stops [HARD-103].
 #[cfg(unix)]
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -121,11 +124,12 @@ pub const fn raise_open_files() {}
 #[cfg(unix)]
 const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 
-/// Returns whether the process is running out of file descriptors, judging by the newly opened `socket` [HARD-103].
+/// Returns whether the process is running out of file descriptors, judging by the newly opened
+/// `socket` [HARD-103].
 ///
-/// The system assigns the lowest free descriptor number, so a high number means that few descriptors are left. The top quarter of the
-/// limit, at most 256 descriptors, is kept for logs, checkpoints and connections to members. The result is true if `socket` is in that
-/// range, or if `RESERVE` cannot be refilled.
+/// The system assigns the lowest free descriptor number, so a high number means that few descriptors are
+/// left. The top quarter of the limit, at most 256 descriptors, is kept for logs, checkpoints and connections
+/// to members. The result is true if `socket` is in that range, or if `RESERVE` cannot be refilled.
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
@@ -195,7 +199,8 @@ mod tests {
         assert_eq!(other.raw_os_error(), Some(libc::ENOSPC), "nothing is changed without a reason");
     }
 
-    /// [HARD-103] When no descriptor is left the reserve gives its own, as many as it takes, and is filled again later.
+    /// [HARD-103] When no descriptor is left the reserve gives its own, as many as it takes, and is filled
+    /// again later.
     #[test]
     fn the_reserve_helps_when_no_descriptor_is_left() {
         let reserve = Reserve(Mutex::new(Vec::new()));

@@ -1,4 +1,5 @@
-//! How the tests of all crates wait for threads and processes: they poll a condition, and fail after two minutes.
+//! How the tests of all crates wait for threads and processes: they poll a condition, and fail after two
+//! minutes.
 
 #![forbid(unsafe_code)]
 
@@ -49,7 +50,8 @@ impl Wait {
     pub fn next_pause(&mut self, reason: impl Display) -> Duration {
         let now = Instant::now();
         assert!(now < self.end, "waited in vain: {reason}");
-        // An expensive attempt, such as one that starts a process, leaves most of the processor to the code under test.
+        // An expensive attempt, such as one that starts a process, leaves most of the processor to the code
+        // under test.
         let pause = (4 * now.duration_since(self.attempt_began)).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         self.attempt_began = now + pause;
         pause

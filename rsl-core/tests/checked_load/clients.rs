@@ -61,7 +61,8 @@ pub(crate) struct Clients<A: Sums> {
 }
 
 impl<A: Sums> Clients<A> {
-    /// `ids` are the members that run at some time. The clients end with [`stop`](Self::stop), or panic at an unexpected error.
+    /// `ids` are the members that run at some time. The clients end with [`stop`](Self::stop), or panic at an
+    /// unexpected error.
     pub(crate) fn start(
         members: &Arc<Members<A>>,
         ids: &[u8],
@@ -88,7 +89,8 @@ impl<A: Sums> Clients<A> {
         (clients, tasks)
     }
 
-    /// Waits until more writes are answered, and each of these members has answered more reads. Only a member that votes answers.
+    /// Waits until more writes are answered, and each of these members has answered more reads. Only a member
+    /// that votes answers.
     pub(crate) async fn progress(&self, ids: &[u8]) {
         let reads = ids.iter().map(|id| (&self.reads[id], CALLS));
         let counts = reads.chain([(&self.writes, 3 * CALLS)]);
@@ -99,7 +101,8 @@ impl<A: Sums> Clients<A> {
         }
     }
 
-    /// Ends the clients. Then reads all keys at every member, so that the history shows a lost last write too.
+    /// Ends the clients. Then reads all keys at every member, so that the history shows a lost last write
+    /// too.
     pub(crate) async fn stop(&self, mut tasks: JoinSet<()>) {
         self.stop.store(true, Ordering::SeqCst);
         while let Some(ended) = tasks.join_next().await {

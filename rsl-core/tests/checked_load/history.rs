@@ -47,7 +47,8 @@ impl Model for Sum {
     }
 }
 
-/// The calls that may have had an effect or have a result. The keys are independent, so each has a history of its own.
+/// The calls that may have had an effect or have a result. The keys are independent, so each has a history of
+/// its own.
 #[derive(Default)]
 pub(crate) struct History {
     clock: AtomicI64,
@@ -60,7 +61,8 @@ impl History {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Records a call that began at `call_time` and ends now. A write with an unknown outcome can take effect at any later time.
+    /// Records a call that began at `call_time` and ends now. A write with an unknown outcome can take effect
+    /// at any later time.
     pub(crate) fn record(&self, client: u16, call_time: i64, op: Call) {
         let (key, return_time) = match op {
             Call::Write { add, before: None } => (add.key, i64::MAX),
@@ -72,7 +74,8 @@ impl History {
         self.keys[usize::from(key)].lock().unwrap().push(call);
     }
 
-    /// Returns the number of calls. Panics unless they are linearizable, and then leaves a picture of them in `directory`.
+    /// Returns the number of calls. Panics unless they are linearizable, and then leaves a picture of them in
+    /// `directory`.
     pub(crate) fn check(&self, directory: &Path) -> usize {
         let check = |(key, calls): (usize, &Mutex<Vec<Operation<Sum>>>)| {
             let calls = calls.lock().unwrap();

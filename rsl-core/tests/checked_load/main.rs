@@ -1,5 +1,5 @@
-//! The async API under load and faults, with all that no simulator runs: threads, sockets, trunks, journal and TLS. The history of
-//! its clients must be linearizable.
+//! The async API under load and faults, with all that no simulator runs: threads, sockets, trunks, journal
+//! and TLS. The history of its clients must be linearizable.
 //!
 //! | file | job |
 //! |---|---|
@@ -73,7 +73,8 @@ async fn linearizable_with_read_leases() {
     Run::new("leases", 21_300).check(Cut::Hold, Arc::new(move |setup| setup.read_lease(lease))).await;
 }
 
-/// A write that is applied twice, by a forward or by a replay, gives a sum that no order of the calls explains.
+/// A write that is applied twice, by a forward or by a replay, gives a sum that no order of the calls
+/// explains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_with_writes_anywhere_and_a_state_on_disk() {
     let run = Run::new("disk", 21_400);

@@ -1,4 +1,5 @@
-//! The members of a set that run in this process. They start, end, join, leave and lose their disks while clients use them.
+//! The members of a set that run in this process. They start, end, join, leave and lose their disks while
+//! clients use them.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -78,7 +79,8 @@ impl<A: Sums> Members<A> {
         let first = MemberSet { nodes: FOUNDERS.map(node).into(), ..MemberSet::default() };
         let options = Arc::clone(&self.options);
         let setup = move |setup: Setup| {
-            // Member 1 restarts in place after a handover. Only that restart begins with an older state than it had.
+            // Member 1 restarts in place after a handover. Only that restart begins with an older state than
+            // it had.
             let setup = if id == 1 { setup.step_down_in_place(false) } else { setup };
             let setup = setup.apply_on_loop(id % 2 == 1);
             options(if FOUNDERS.contains(&id) { setup.members(first.clone()) } else { setup })
@@ -139,7 +141,8 @@ impl<A: Sums> Members<A> {
         }
     }
 
-    /// A member that believes that it leads, when there is one. If there are several, callers get each in turn.
+    /// A member that believes that it leads, when there is one. If there are several, callers get each in
+    /// turn.
     pub(crate) async fn leader(&self) -> (u8, Replicated<A>) {
         loop {
             let mut leaders = self.all();

@@ -1,6 +1,7 @@
 //! A network that can be partitioned: a proxy in front of each member.
 //!
-//! The set knows a member by the address of its proxy. The member itself has the same ports at another loopback address.
+//! The set knows a member by the address of its proxy. The member itself has the same ports at another
+//! loopback address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

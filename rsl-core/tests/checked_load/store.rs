@@ -72,7 +72,8 @@ impl Application for Store {
     }
 }
 
-/// The sums and the notes in a file that only `sync` writes. So the end of a member is a loss of power for its store.
+/// The sums and the notes in a file that only `sync` writes. So the end of a member is a loss of power for
+/// its store.
 pub(crate) struct DiskStore {
     file: PathBuf,
     sums: Store,

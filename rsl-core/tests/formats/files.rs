@@ -1,4 +1,5 @@
-//! The files of a member directory and of a journal. A backup is a checkpoint, and `legacy.rs` has the log records.
+//! The files of a member directory and of a journal. A backup is a checkpoint, and `legacy.rs` has the log
+//! records.
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;

@@ -1,7 +1,7 @@
 //! The messages, log records and checkpoint headers that legacy replicas know, in every version.
 //!
-//! The samples have the names and the field values of recorded legacy messages, so that `migration/tests/golden/formats.rs` can
-//! compare the snapshots with the recordings.
+//! The samples have the names and the field values of recorded legacy messages, so that
+//! `migration/tests/golden/formats.rs` can compare the snapshots with the recordings.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

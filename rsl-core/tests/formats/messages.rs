@@ -1,4 +1,5 @@
-//! What only this library sends: linked votes, the envelopes of its own messages, trailers, administration and copies of a state.
+//! What only this library sends: linked votes, the envelopes of its own messages, trailers, administration
+//! and copies of a state.
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;

@@ -1,5 +1,5 @@
-//! Programs that were written against an earlier version compile and run. Add names here when a version offers them; never
-//! remove one.
+//! Programs that were written against an earlier version compile and run. Add names here when a version
+//! offers them; never remove one.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -17,8 +17,8 @@ use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion
 use rsl_core::wire::{Header, Message};
 use test_support::until;
 
-/// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, and every documented one of `f5f82e9`, generated from their `pub` items
-/// and re-exports.
+/// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, and every documented one of `f5f82e9`, generated
+/// from their `pub` items and re-exports.
 #[expect(unused_imports, reason = "the compiler checks that they exist")]
 #[allow(deprecated, reason = "renamed things keep an alias")]
 mod names {

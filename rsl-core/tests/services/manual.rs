@@ -1,4 +1,5 @@
-//! The service of `docs/SERVICES.md`, step by step. `compat-tests/tests/files/manual.rs` checks that the page shows this code.
+//! The service of `docs/SERVICES.md`, step by step. `compat-tests/tests/files/manual.rs` checks that the page
+//! shows this code.
 
 #![cfg(all(unix, feature = "testing", feature = "tls", feature = "metrics-server"))]
 

@@ -56,8 +56,9 @@ impl Engine {
         Engine { roots: Some(roots) }
     }
 
-    /// Builds the best chain of a certificate in DER form at `time` after 1970, from `others` and the stores of the system.
-    /// The call waits for downloads of issuers and, with `check_revocation`, of lists: for about `timeout` each.
+    /// Builds the best chain of a certificate in DER form at `time` after 1970, from `others` and the stores
+    /// of the system. The call waits for downloads of issuers and, with `check_revocation`, of lists: for
+    /// about `timeout` each.
     ///
     /// # Errors
     /// When the certificate is malformed. A chain that is not trusted is no error here.
@@ -94,8 +95,8 @@ impl Engine {
         let time = FILETIME { dwLowDateTime: ticks as u32, dwHighDateTime: (ticks >> 32) as u32 };
         let handle = engine.as_ref().map_or(null_mut(), |engine| engine.0);
         let mut context = null_mut();
-        // SAFETY: the handles are open, a null engine is the default one, and all that the pointers name outlives the call,
-        // which writes only `context`.
+        // SAFETY: the handles are open, a null engine is the default one, and all that the pointers name
+        // outlives the call, which writes only `context`.
         succeeded(unsafe {
             CertGetCertificateChain(
                 handle,
@@ -125,8 +126,8 @@ impl Chain {
     /// The certificate whose key has signed the first one, in DER form.
     #[must_use]
     pub fn issuer(&self) -> Option<Vec<u8>> {
-        // SAFETY: the context lives as long as `self` and owns all that it points to. The counts are checked before the
-        // arrays are read.
+        // SAFETY: the context lives as long as `self` and owns all that it points to. The counts are checked
+        // before the arrays are read.
         unsafe {
             let context = &*self.context;
             let chain = (context.cChain > 0).then(|| &**context.rgpChain)?;

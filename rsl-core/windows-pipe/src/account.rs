@@ -49,7 +49,8 @@ impl Account {
     /// The owner of an object. Only an administrator can make an object that another account owns.
     pub(crate) fn owner_of(object: BorrowedHandle<'_>) -> io::Result<Account> {
         let (mut owner, mut descriptor) = (null_mut(), Allocated(null_mut()));
-        // SAFETY: the handle is open, both results can be written, and the parts that are not asked for may be null.
+        // SAFETY: the handle is open, both results can be written, and the parts that are not asked for may
+        // be null.
         let code = unsafe {
             GetSecurityInfo(
                 object.as_raw_handle(),
@@ -82,12 +83,14 @@ impl Account {
         Ok(Account(unsafe { take_text(text) }))
     }
 
-    /// The security descriptor of an object that this account owns, and that only it and administrators may open.
+    /// The security descriptor of an object that this account owns, and that only it and administrators may
+    /// open.
     pub(crate) fn exclusive_rights(&self) -> io::Result<Allocated> {
         // Without a named owner, the objects of an administrator belong to the group.
         let text = wide(&format!("O:{0}D:P(A;;FA;;;{0})(A;;FA;;;BA)", self.0));
         let mut descriptor = Allocated(null_mut());
-        // SAFETY: the text ends with a zero, the result can be written, and the place for its size may be null.
+        // SAFETY: the text ends with a zero, the result can be written, and the place for its size may be
+        // null.
         check(unsafe {
             ConvertStringSecurityDescriptorToSecurityDescriptorW(
                 text.as_ptr(),

@@ -38,13 +38,14 @@ impl Event {
     }
 }
 
-/// Runs the operation that `begin` starts on `pipe`, and returns how many bytes it has moved. The error is `TimedOut` after
-/// `timeout`, and `ConnectionAborted` once `stop` is set.
+/// Runs the operation that `begin` starts on `pipe`, and returns how many bytes it has moved. The error is
+/// `TimedOut` after `timeout`, and `ConnectionAborted` once `stop` is set.
 ///
 /// The operation is over when this returns, so it may use a buffer that the caller has borrowed.
 ///
 /// # Safety
-/// `begin` starts one operation on `pipe` with the structure that it is given, and returns the result of that call.
+/// `begin` starts one operation on `pipe` with the structure that it is given, and returns the result of that
+/// call.
 pub(crate) unsafe fn complete(
     pipe: BorrowedHandle<'_>,
     stop: &Event,
@@ -65,17 +66,19 @@ pub(crate) unsafe fn complete(
             let millis = timeout.and_then(|time| u32::try_from(time.as_millis()).ok()).unwrap_or(INFINITE);
             // SAFETY: the array holds two open events.
             if unsafe { WaitForMultipleObjects(2, events.as_ptr(), 0, millis) } != WAIT_OBJECT_0 {
-                // SAFETY: the handle is open, and the structure is that of the operation, which may have ended meanwhile.
+                // SAFETY: the handle is open, and the structure is that of the operation, which may have
+                // ended meanwhile.
                 unsafe { CancelIoEx(pipe, overlapped) };
             }
         }
         Err(error) => return Err(error),
     }
     let mut moved = 0;
-    // SAFETY: the operation has begun with this structure. The call waits for its end, also after a cancellation, so the system
-    // uses neither the structure nor a buffer afterwards.
+    // SAFETY: the operation has begun with this structure. The call waits for its end, also after a
+    // cancellation, so the system uses neither the structure nor a buffer afterwards.
     match check(unsafe { GetOverlappedResult(pipe, overlapped, &raw mut moved, 1) }) {
-        // An operation that was quicker than its cancellation counts, so a read that timed out has lost nothing.
+        // An operation that was quicker than its cancellation counts, so a read that timed out has lost
+        // nothing.
         Ok(()) => Ok(moved as usize),
         Err(error) if !is(&error, ERROR_OPERATION_ABORTED) => Err(error),
         Err(_) if stop.is_set() => Err(io::ErrorKind::ConnectionAborted.into()),

@@ -1,9 +1,10 @@
-//! Named pipes of Windows that behave like local sockets: they have an owner, timeouts, and a shutdown from another thread.
+//! Named pipes of Windows that behave like local sockets: they have an owner, timeouts, and a shutdown from
+//! another thread.
 //!
 //! It is a crate of its own because it needs `unsafe`. On other systems it is empty.
 //!
-//! The pipes of `mio` take no access rights, and a write that the peer never takes keeps them open. Those of `interprocess` have no
-//! timeouts, and their clients let the server act in their name.
+//! The pipes of `mio` take no access rights, and a write that the peer never takes keeps them open. Those of
+//! `interprocess` have no timeouts, and their clients let the server act in their name.
 
 #![cfg(windows)]
 

@@ -15,7 +15,8 @@ use windows_sys::Win32::Storage::FileSystem::{
 use crate::event::{Event, complete};
 use crate::{Account, is};
 
-/// The size of the buffer in each direction. No operation moves more, so that a timeout means a peer that stands still.
+/// The size of the buffer in each direction. No operation moves more, so that a timeout means a peer that
+/// stands still.
 pub(crate) const BUFFER: u32 = 64 * 1024;
 /// The pause of a client while the listener takes another one.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
@@ -60,7 +61,8 @@ impl Pipe {
         Account::owner_of(self.handle.as_handle())
     }
 
-    /// Lets each read and write fail with `TimedOut` after this time. A read may be repeated then, and a write may not.
+    /// Lets each read and write fail with `TimedOut` after this time. A read may be repeated then, and a
+    /// write may not.
     pub const fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = Some(timeout);
     }
@@ -84,7 +86,8 @@ impl Read for &Pipe {
             return Ok(0);
         }
         let (pipe, length) = (self.handle.as_handle(), at_most_a_buffer(into.len()));
-        // SAFETY: this starts one read on the pipe, into at most all of `into`, which is borrowed until the read is over.
+        // SAFETY: this starts one read on the pipe, into at most all of `into`, which is borrowed until the
+        // read is over.
         let read = unsafe {
             complete(pipe, &self.shut, self.timeout, |overlapped| {
                 ReadFile(pipe.as_raw_handle(), into.as_mut_ptr(), length, null_mut(), overlapped)
@@ -102,7 +105,8 @@ impl Write for &Pipe {
             return Ok(0);
         }
         let (pipe, length) = (self.handle.as_handle(), at_most_a_buffer(bytes.len()));
-        // SAFETY: this starts one write on the pipe, of at most all of `bytes`, which is borrowed until the write is over.
+        // SAFETY: this starts one write on the pipe, of at most all of `bytes`, which is borrowed until the
+        // write is over.
         unsafe {
             complete(pipe, &self.shut, self.timeout, |overlapped| {
                 WriteFile(pipe.as_raw_handle(), bytes.as_ptr(), length, null_mut(), overlapped)

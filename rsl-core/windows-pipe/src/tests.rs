@@ -32,7 +32,8 @@ fn only_the_owner_and_administrators_have_rights() {
     assert_eq!(client.owner().unwrap(), own);
     let (mut buffer, mut length, mut text) = ([0_u64; 128], 0, null_mut());
     let (handle, descriptor) = (client.handle.as_raw_handle(), buffer.as_mut_ptr().cast());
-    // SAFETY: the buffer has 1,024 bytes. The first call fills it with the descriptor that the second one reads.
+    // SAFETY: the buffer has 1,024 bytes. The first call fills it with the descriptor that the second one
+    // reads.
     let text = unsafe {
         let part = DACL_SECURITY_INFORMATION;
         check(GetKernelObjectSecurity(handle, part, descriptor, 1024, &raw mut length)).unwrap();

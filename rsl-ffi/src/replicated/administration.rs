@@ -17,9 +17,10 @@ fn member_id(id: &str) -> Result<MemberId, Fail> {
     id.trim().parse().map_err(|error| Fail::argument(format!("member {id:?}: {error}")))
 }
 
-/// Changes the members of the set, and completes when the change has finished. The argument `members` is a list `ID@HOST:PORT,...`, like
-/// the setting of that name. New members must have been started with the setting `address`, and vote only when they are up to date. This
-/// function may be called at any member. The set continues the change by itself after a fail-over. Since 1.14.
+/// Changes the members of the set, and completes when the change has finished. The argument `members` is a
+/// list `ID@HOST:PORT,...`, like the setting of that name. New members must have been started with the
+/// setting `address`, and vote only when they are up to date. This function may be called at any member. The
+/// set continues the change by itself after a fail-over. Since 1.14.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -38,8 +39,9 @@ pub unsafe extern "C" fn rsl_replica_set_members(
     })
 }
 
-/// Adds a member that was started with the setting `address`, and completes when that member is up to date. Unless `is_voting` is 0, the
-/// member then becomes a voting member. A repeated call continues where the earlier call stopped.
+/// Adds a member that was started with the setting `address`, and completes when that member is up to date.
+/// Unless `is_voting` is 0, the member then becomes a voting member. A repeated call continues where the
+/// earlier call stopped.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -56,8 +58,8 @@ pub unsafe extern "C" fn rsl_replica_add_member(
         let added = Member::new(id, address).map_err(|error| Fail::argument(error.to_string()))?;
         let added = if is_voting == 0 { added.non_voting() } else { added };
         replica.spawn((done, ctx), async |member| {
-            // A failed call may still have had an effect, because adding a member has two steps. If the second step fails, the member stays
-            // in the set as a non-voting member.
+            // A failed call may still have had an effect, because adding a member has two steps. If the
+            // second step fails, the member stays in the set as a non-voting member.
             Outcome { is_not_executed: false, ..member.add_member(added).await.into() }
         })
     })
@@ -97,8 +99,8 @@ pub unsafe extern "C" fn rsl_replica_remove_member(
     })
 }
 
-/// Cancels an unfinished change of the members, and completes when the set has its previous members again. It fails if no change is in
-/// progress. Since ABI 1.17.
+/// Cancels an unfinished change of the members, and completes when the set has its previous members again. It
+/// fails if no change is in progress. Since ABI 1.17.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -113,9 +115,9 @@ pub unsafe extern "C" fn rsl_replica_cancel_member_change(
     })
 }
 
-/// Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and another member can take over. If
-/// an id is given, it names the successor, and the call must be made on the leader or on the successor. The call fails unless the successor
-/// becomes leader within ten seconds.
+/// Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and
+/// another member can take over. If an id is given, it names the successor, and the call must be made on the
+/// leader or on the successor. The call fails unless the successor becomes leader within ten seconds.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -136,7 +138,8 @@ pub unsafe extern "C" fn rsl_replica_transfer_leadership(
     })
 }
 
-/// Takes a checkpoint, and completes with the checkpoint's path as the text of the outcome. Only the leader can do this.
+/// Takes a checkpoint, and completes with the checkpoint's path as the text of the outcome. Only the leader
+/// can do this.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -153,8 +156,8 @@ pub unsafe extern "C" fn rsl_replica_checkpoint(
     })
 }
 
-/// Writes a backup to a file. An earlier backup in that file is replaced only when the new one is complete and durable. For a state in
-/// memory only the leader can do this.
+/// Writes a backup to a file. An earlier backup in that file is replaced only when the new one is complete
+/// and durable. For a state in memory only the leader can do this.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -170,9 +173,10 @@ pub unsafe extern "C" fn rsl_replica_backup(
     })
 }
 
-/// Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the settings with which the member
-/// will start. All members must be restored from the same backup. If restore->logs is set, cut receives the first position that was not
-/// restored, which must be the same for all members.
+/// Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the
+/// settings with which the member will start. All members must be restored from the same backup. If
+/// restore->logs is set, cut receives the first position that was not restored, which must be the same for
+/// all members.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

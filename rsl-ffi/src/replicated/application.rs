@@ -22,7 +22,8 @@ pub(super) fn microseconds(time: SystemTime) -> u64 {
         .map_or(0, |since| since.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
-/// Converts microseconds since 1970. Returns `None` for `UINT64_MAX`, and for times that the system cannot represent.
+/// Converts microseconds since 1970. Returns `None` for `UINT64_MAX`, and for times that the system cannot
+/// represent.
 pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
     if microseconds != u64::MAX {
         SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(microseconds))
@@ -41,8 +42,8 @@ impl Released {
     }
 }
 
-/// The application's callbacks. Everything that may still call the application holds this table. Dropping the table calls the application's
-/// `release` callback.
+/// The application's callbacks. Everything that may still call the application holds this table. Dropping the
+/// table calls the application's `release` callback.
 pub(crate) struct Table {
     pub(super) application: rsl_application,
     pub(super) released: Arc<Released>,
@@ -65,7 +66,8 @@ impl Drop for Table {
 }
 
 impl Table {
-    /// Checks the application's callbacks, and creates the table. The `release` callback is called even if the check fails.
+    /// Checks the application's callbacks, and creates the table. The `release` callback is called even if
+    /// the check fails.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
         let table = Arc::new(Table { application, released: Arc::default() });
         let has = application;
@@ -108,13 +110,15 @@ impl Table {
         }
     }
 
-    /// Creates an instance of the application's state. `store` is the directory of a state on disk, and is ignored for a state in memory.
+    /// Creates an instance of the application's state. `store` is the directory of a state on disk, and is
+    /// ignored for a state in memory.
     pub(super) fn create(self: &Arc<Self>, store: &Path) -> Foreign {
         let store = self.is_on_disk().then(|| c_path(store));
         let mut state = null_mut();
         let store = store.as_ref().map_or(null(), |store| store.as_ptr());
         let create = self.application.create.expect("it was checked");
-        // SAFETY: the context stays valid as long as this table of callbacks exists, and the other pointers are valid during the call.
+        // SAFETY: the context stays valid as long as this table of callbacks exists, and the other pointers
+        // are valid during the call.
         let created = checked("create", || unsafe { create(self.application.ctx, store, &raw mut state) });
         let object =
             created.map(|()| Arc::new(Object { state: Opaque::new(state), table: Arc::clone(self) }));
@@ -155,7 +159,8 @@ impl Drop for Taken {
     }
 }
 
-/// Rolls a transaction back when dropped, even if a test interrupts it with a panic. After a commit, `mem::forget` prevents the rollback.
+/// Rolls a transaction back when dropped, even if a test interrupts it with a panic. After a commit,
+/// `mem::forget` prevents the rollback.
 struct Transaction<'a>(&'a Foreign);
 
 impl Drop for Transaction<'_> {
@@ -185,13 +190,15 @@ impl Codec for Command {
         Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
     }
 
-    /// Accepts any encoded command, and appends no suffix to it. Only the language binding can tell whether the bytes can be decoded.
+    /// Accepts any encoded command, and appends no suffix to it. Only the language binding can tell whether
+    /// the bytes can be decoded.
     fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
 }
 
-/// The answer to a command. Short answers are stored inline, which avoids allocating on one thread and freeing on another.
+/// The answer to a command. Short answers are stored inline, which avoids allocating on one thread and
+/// freeing on another.
 #[derive(Default)]
 pub(super) struct AnswerBytes(pub(super) SmallVec<[u8; 32]>);
 
@@ -205,8 +212,9 @@ impl Codec for AnswerBytes {
     }
 }
 
-/// Holds the application's state, or the error that made it unusable. `rsl-core` cannot handle a failure of `create`, or of `use_version`
-/// after a load. Such an error is therefore stored here, and returned by every later use of the state.
+/// Holds the application's state, or the error that made it unusable. `rsl-core` cannot handle a failure of
+/// `create`, or of `use_version` after a load. Such an error is therefore stored here, and returned by every
+/// later use of the state.
 pub(super) struct Foreign {
     table: Arc<Table>,
     object: Result<Arc<Object>, String>,
@@ -217,8 +225,8 @@ macro_rules! call {
     ($foreign:expr, $name:ident $(, $argument:expr)*) => {
         $foreign.state().and_then(|state| {
             let Some(callback) = $foreign.table.application.$name else { return Ok(()) };
-            // SAFETY: the state is alive, `rsl-core` has locked it as the C header promises for this callback, and the arguments
-            // are valid.
+            // SAFETY: the state is alive, `rsl-core` has locked it as the C header promises for this
+            // callback, and the arguments are valid.
             checked(stringify!($name), || unsafe { callback(state $(, $argument)*) })
         })
     };
@@ -234,7 +242,8 @@ impl Foreign {
     }
 }
 
-/// Passes `notes` to `call` as an array of `rsl_note`. Notes are values that a state on disk stores for the library.
+/// Passes `notes` to `call` as an array of `rsl_note`. Notes are values that a state on disk stores for the
+/// library.
 fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
     let notes: Vec<_> = notes.into_iter().collect();
     let lend =

@@ -1,4 +1,5 @@
-//! Invokes the application's callbacks, and provides the functions with which they read input, write output and report failures.
+//! Invokes the application's callbacks, and provides the functions with which they read input, write output
+//! and report failures.
 
 use std::cell::Cell;
 use std::ffi::{c_char, c_void};
@@ -11,8 +12,8 @@ use super::rsl_applying;
 use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// The kind of callback that the calling thread is inside. The variants are ordered: the later the variant, the fewer library functions the
-/// callback may call.
+/// The kind of callback that the calling thread is inside. The variants are ordered: the later the variant,
+/// the fewer library functions the callback may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Inside {
     Nothing,
@@ -35,8 +36,8 @@ impl Inside {
         INSIDE.get()
     }
 
-    /// Runs `callback`, and meanwhile marks this thread as being inside a callback of the kind `self`. `callback` is foreign code, which
-    /// does not unwind.
+    /// Runs `callback`, and meanwhile marks this thread as being inside a callback of the kind `self`.
+    /// `callback` is foreign code, which does not unwind.
     pub(super) fn call<T>(self, callback: impl FnOnce() -> T) -> T {
         let outer = INSIDE.replace(self.max(Inside::now()));
         let result = callback();
@@ -44,8 +45,8 @@ impl Inside {
         result
     }
 
-    /// Fails if this thread is inside a kind of callback that is more restrictive than `self`. A library call from there could deadlock by
-    /// waiting for that callback.
+    /// Fails if this thread is inside a kind of callback that is more restrictive than `self`. A library call
+    /// from there could deadlock by waiting for that callback.
     pub(super) fn at_most(self) -> Result<(), Fail> {
         if Inside::now() <= self {
             return Ok(());
@@ -61,9 +62,11 @@ impl Inside {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opaque(*mut c_void);
 
-// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run concurrently.
+// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run
+// concurrently.
 unsafe impl Send for Opaque {}
-// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run concurrently.
+// SAFETY: the C header specifies that callbacks may run on any thread, and lists those that may run
+// concurrently.
 unsafe impl Sync for Opaque {}
 
 impl Opaque {
@@ -87,7 +90,8 @@ pub(super) fn checked(name: &str, callback: impl FnOnce() -> i32) -> io::Result<
     }
 }
 
-/// Records why the callback that is running on this thread has failed. Returns the value that the callback should return.
+/// Records why the callback that is running on this thread has failed. Returns the value that the callback
+/// should return.
 ///
 /// # Safety
 /// `why` is NULL or a string.
@@ -114,8 +118,9 @@ pub unsafe extern "C" fn rsl_note_unknown_value(name: *const c_char) -> rsl_stat
     })
 }
 
-/// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0. The check is unnecessary if
-/// the set has applied the command before, or if the service declares versions. Call this only inside apply. Since ABI 1.15.
+/// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0.
+/// The check is unnecessary if the set has applied the command before, or if the service declares versions.
+/// Call this only inside apply. Since ABI 1.15.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {
     let mut is_trusted = false;
@@ -126,8 +131,8 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
     is_trusted.into()
 }
 
-/// Fills in the position and the time of the command that is being applied, and the service version that the set uses. Outside the `apply`
-/// callback, it returns `RSL_E_STATE`. Since ABI 1.16.
+/// Fills in the position and the time of the command that is being applied, and the service version that the
+/// set uses. Outside the `apply` callback, it returns `RSL_E_STATE`. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -142,15 +147,15 @@ pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_st
     })
 }
 
-/// A stream to which a callback writes its output. The stream is valid until the callback returns, and only one thread at a time may use
-/// it.
+/// A stream to which a callback writes its output. The stream is valid until the callback returns, and only
+/// one thread at a time may use it.
 pub struct rsl_output {
     into: *mut dyn Write,
     failure: Option<io::Error>,
 }
 
-/// A stream from which a callback reads its input. The stream is valid until the callback returns, and only one thread at a time may use
-/// it.
+/// A stream from which a callback reads its input. The stream is valid until the callback returns, and only
+/// one thread at a time may use it.
 pub struct rsl_input {
     from: *mut dyn Read,
     failure: Option<io::Error>,
@@ -175,8 +180,8 @@ pub(super) fn written(name: &str, callback: impl FnOnce(*mut rsl_output) -> i32)
     writing(name, &mut bytes, callback).map(|()| bytes)
 }
 
-/// Calls a callback that reads. A failed read is an error whatever the callback returns, so that it is never mistaken
-/// for the end of the state.
+/// Calls a callback that reads. A failed read is an error whatever the callback returns, so that it is never
+/// mistaken for the end of the state.
 pub(super) fn reading(
     name: &str,
     from: &mut dyn Read,
@@ -199,7 +204,8 @@ fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>
     result.map_err(|error| Fail::new(RSL_E_IO, failure.insert(error).to_string()))
 }
 
-/// Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as failed regardless of its result.
+/// Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as
+/// failed regardless of its result.
 ///
 /// # Safety
 /// `output` is NULL or was passed to a running callback; `bytes` is valid for `len` bytes.
@@ -210,17 +216,19 @@ pub unsafe extern "C" fn rsl_output_write(
     len: usize,
 ) -> rsl_status {
     guard!(caught, [output = borrow_mut(output), bytes = bytes(bytes, len)] {
-        // SAFETY: the function `writing`, which created `output`, is still running and still borrows the writer.
+        // SAFETY: the function `writing`, which created `output`, is still running and still borrows the
+        // writer.
         let into = unsafe { &mut *output.into };
         step(&mut output.failure, || into.write_all(bytes))
     })
 }
 
-/// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should return,
-/// because the callback counts as failed regardless of its result.
+/// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO
+/// the callback should return, because the callback counts as failed regardless of its result.
 ///
 /// # Safety
-/// `input` is NULL or was passed to a running callback; `buffer` is valid for `cap` bytes; `count` can be written.
+/// `input` is NULL or was passed to a running callback; `buffer` is valid for `cap` bytes; `count` can be
+/// written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_input_read(
     input: *mut rsl_input,
@@ -229,7 +237,8 @@ pub unsafe extern "C" fn rsl_input_read(
     count: *mut usize,
 ) -> rsl_status {
     guard!(caught, [input = borrow_mut(input), buffer = buffer(buffer.cast::<u8>(), cap), count = out(count)] {
-        // SAFETY: the function `reading`, which created `input`, is still running and still borrows the reader.
+        // SAFETY: the function `reading`, which created `input`, is still running and still borrows the
+        // reader.
         let from = unsafe { &mut *input.from };
         let mut filled = 0;
         step(&mut input.failure, || {

@@ -20,8 +20,8 @@ use super::waits::LAST_WAIT;
 use crate::fatal::c_text;
 use crate::guard::{Fail, panic_text};
 
-/// A handle to the thread that runs completion callbacks. Each call in flight holds a clone, and the thread exits when the last clone is
-/// dropped.
+/// A handle to the thread that runs completion callbacks. Each call in flight holds a clone, and the thread
+/// exits when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct Caller(Arc<Thread>);
 
@@ -38,8 +38,8 @@ pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Op
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
-        // Every asynchronous call creates a `Done`, so this is the place to reset the id that `rsl_last_wait` returns. A cancellable call
-        // stores its own id afterwards.
+        // Every asynchronous call creates a `Done`, so this is the place to reset the id that `rsl_last_wait`
+        // returns. A cancellable call stores its own id afterwards.
         LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
@@ -80,8 +80,8 @@ impl Done {
             leader: lent(&id),
             leader_address: lent(&address),
         };
-        // SAFETY: the application has supplied the function and its context for this one call. The outcome's data lives until the function
-        // returns.
+        // SAFETY: the application has supplied the function and its context for this one call. The outcome's
+        // data lives until the function returns.
         Inside::Completion.call(|| unsafe { (self.0)(self.1.get(), &raw const outcome) });
     }
 }
@@ -107,8 +107,8 @@ async fn give_way() {
 }
 
 impl Caller {
-    /// Starts the thread that runs completion callbacks. The thread holds `table`, so that the application's `release` callback does not
-    /// run before every call is completed.
+    /// Starts the thread that runs completion callbacks. The thread holds `table`, so that the application's
+    /// `release` callback does not run before every call is completed.
     pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -142,8 +142,9 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first on the caller's thread. The
-    /// future is created inside the task, because moving it in would double its memory use.
+    /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first
+    /// on the caller's thread. The future is created inside the task, because moving it in would double its
+    /// memory use.
     fn task<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -152,8 +153,8 @@ impl Caller {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
-            // Drop the future before running the completion callback. The future holds a reference to the member, and the callback may stop
-            // that member.
+            // Drop the future before running the completion callback. The future holds a reference to the
+            // member, and the callback may stop that member.
             let outcome = {
                 let mut call = pin!(call());
                 poll_fn(|context| {
@@ -162,8 +163,8 @@ impl Caller {
                 })
                 .await
             };
-            // The first poll may run inside the exported function that started the call. The completion callback must not run
-            // there, so yield first.
+            // The first poll may run inside the exported function that started the call. The completion
+            // callback must not run there, so yield first.
             if polls == 1 {
                 give_way().await;
             }
@@ -185,8 +186,8 @@ impl Caller {
         self.task(call, done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback other than its completion callback. The call begins on the calling
-    /// thread, so the completion thread wakes only when the call finishes.
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback other than its completion callback. The
+    /// call begins on the calling thread, so the completion thread wakes only when the call finishes.
     pub(super) fn begin<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -297,7 +298,8 @@ impl From<ChangeError> for Outcome {
     fn from(error: ChangeError) -> Outcome {
         match error {
             ChangeError::Write(error) => error.into(),
-            // A failed change may still have had an effect. For example, an unreachable member may have been added as a non-voting member.
+            // A failed change may still have had an effect. For example, an unreachable member may have been
+            // added as a non-voting member.
             error => Outcome::failure(RSL_OUTCOME_FAILED, error, false),
         }
     }

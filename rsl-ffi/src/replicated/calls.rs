@@ -49,11 +49,12 @@ impl rsl_replica {
     }
 }
 
-/// Replicates a command, and completes with its answer when this member has applied it. Without flags, the call works at any
-/// member and waits through elections, and the command is applied at most once. With RSL_WRITE_ONCE or RSL_WRITE_KEY the library
-/// also repeats the command while its outcome is unknown.
+/// Replicates a command, and completes with its answer when this member has applied it. Without flags, the
+/// call works at any member and waits through elections, and the command is applied at most once. With
+/// RSL_WRITE_ONCE or RSL_WRITE_KEY the library also repeats the command while its outcome is unknown.
 ///
-/// The library cannot tell whether the application can read the command. If apply fails for a command, every member ends.
+/// The library cannot tell whether the application can read the command. If apply fails for a command, every
+/// member ends.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -82,7 +83,8 @@ pub unsafe extern "C" fn rsl_replica_write(
         let is_at_leader = write.flags & RSL_WRITE_AT_LEADER != 0;
         let required_version = write.required_version;
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // Check for room in the queue before copying a long command. For a short command, the check would cost more than the copy.
+        // Check for room in the queue before copying a long command. For a short command, the check would
+        // cost more than the copy.
         let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
         let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
         if has_key {
@@ -110,7 +112,8 @@ pub unsafe extern "C" fn rsl_replica_write(
                 (None, false) => member.write_anywhere(command, timeout).await,
                 (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
                 (None, true) => member.write(command).await,
-                // This future is boxed because it is the largest. Otherwise every write would need room for it.
+                // This future is boxed because it is the largest. Otherwise every write would need room for
+                // it.
                 (Some(id), true) => Box::pin(member.write_once(id, command)).await,
             }
             .into()
@@ -120,8 +123,9 @@ pub unsafe extern "C" fn rsl_replica_write(
     })
 }
 
-/// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its length plus 64. A caller that
-/// encodes commands can stop as soon as they exceed the limit, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+/// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its
+/// length plus 64. A caller that encodes commands can stop as soon as they exceed the limit, because the call
+/// then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -136,9 +140,10 @@ pub unsafe extern "C" fn rsl_replica_get_write_limit(
     })
 }
 
-/// Replicates several commands in order, and completes with their answers. This is cheaper than separate writes. The call works only at the
-/// leader, and has no timeout. It is not atomic: after RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is
-/// the highest version that any of the commands needs. Since ABI 1.16.
+/// Replicates several commands in order, and completes with their answers. This is cheaper than separate
+/// writes. The call works only at the leader, and has no timeout. It is not atomic: after
+/// RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is the highest version
+/// that any of the commands needs. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -176,12 +181,14 @@ pub(super) fn lend(
     ctx: Opaque,
     foreign: &Foreign,
 ) -> io::Result<()> {
-    // SAFETY: the application has supplied the function and its context for this call, and the state is locked for reading.
+    // SAFETY: the application has supplied the function and its context for this call, and the state is
+    // locked for reading.
     foreign.state().map(|state| Inside::State.call(|| unsafe { read(ctx.get(), state) }))
 }
 
-/// Performs a consistent read. The read callback runs at most once, and sees every write that any member acknowledged before this call. The
-/// outcome holds the position from which later commands can be streamed. Both callbacks receive ctx, and run on the completion thread.
+/// Performs a consistent read. The read callback runs at most once, and sees every write that any member
+/// acknowledged before this call. The outcome holds the position from which later commands can be streamed.
+/// Both callbacks receive ctx, and run on the completion thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -202,9 +209,10 @@ pub unsafe extern "C" fn rsl_replica_read(
     })
 }
 
-/// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts no other
-/// member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The first call with a
-/// `max_age_ms` below two seconds may fail even at a healthy member. Since ABI 1.19.
+/// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms
+/// ago. The call contacts no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has
+/// not been up to date within that time. The first call with a `max_age_ms` below two seconds may fail even
+/// at a healthy member. Since ABI 1.19.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -227,8 +235,9 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
     })
 }
 
-/// Passes this member's current state to the callback `read`, and then returns. The state may be of any age, or the empty state of a member
-/// with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
+/// Passes this member's current state to the callback `read`, and then returns. The state may be of any age,
+/// or the empty state of a member with a new disk. The call blocks while a batch is applied. No callback that
+/// receives a state may call this function.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -245,7 +254,8 @@ pub unsafe extern "C" fn rsl_replica_read_local(
     })
 }
 
-/// Completes when the set is available and this member is up to date. It also completes if the replica stops first.
+/// Completes when the set is available and this member is up to date. It also completes if the replica stops
+/// first.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -258,8 +268,9 @@ pub unsafe extern "C" fn rsl_replica_ready(
     guard!(caught, [replica = borrow(replica)] { replica.spawn_wait((done, ctx), async |member| member.ready().await) })
 }
 
-/// Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and the reason if it cannot
-/// continue. After such a failure, a service should stop the replica and exit with an error, so that the process is restarted.
+/// Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and
+/// the reason if it cannot continue. After such a failure, a service should stop the replica and exit with an
+/// error, so that the process is restarted.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -1,4 +1,5 @@
-//! The diagnostic log of each replica. Each log is identified by a number, which is stored in the replica's `tracing` span.
+//! The diagnostic log of each replica. Each log is identified by a number, which is stored in the replica's
+//! `tracing` span.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,7 +19,8 @@ static LOGS: RwLock<BTreeMap<u32, (Level, Weak<Table>)>> = RwLock::new(BTreeMap:
 static STANDARD_ERROR: StandardError = StandardError::new();
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// Registers a diagnostic log that lasts as long as the application's table of callbacks. Returns the number of the log.
+/// Registers a diagnostic log that lasts as long as the application's table of callbacks. Returns the number
+/// of the log.
 pub(super) fn open(table: &Arc<Table>) -> u32 {
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     {
@@ -36,8 +38,8 @@ pub(crate) fn wanted_level() -> LevelFilter {
     LOGS.read().values().map(|(level, _)| LevelFilter::from_level(*level)).max().unwrap_or(LevelFilter::OFF)
 }
 
-/// Returns the callback table of the replica whose diagnostic log has this number. If `number` is `None`, uses the oldest diagnostic log
-/// that still exists.
+/// Returns the callback table of the replica whose diagnostic log has this number. If `number` is `None`,
+/// uses the oldest diagnostic log that still exists.
 pub(crate) fn find(number: Option<u32>) -> Option<Arc<Table>> {
     let logs = LOGS.read();
     match number {
@@ -56,7 +58,8 @@ impl Table {
         }
     }
 
-    /// Writes an entry to this replica's log. `of_process` is the entry's level, as a `LEVEL_*` constant of the process-wide log.
+    /// Writes an entry to this replica's log. `of_process` is the entry's level, as a `LEVEL_*` constant of
+    /// the process-wide log.
     pub(crate) fn write(&self, of_process: i32, title: &str, fields: &str) {
         let level = match of_process {
             LEVEL_DEBUG => RSL_ENTRY_DEBUG,

@@ -1,4 +1,5 @@
-//! `Replicated` over bytes. `include/rsl_replicated_c.h` is generated from this module, and begins with its rules.
+//! `Replicated` over bytes. `include/rsl_replicated_c.h` is generated from this module, and begins with its
+//! rules.
 //!
 //! | file | job |
 //! |---|---|

@@ -17,7 +17,8 @@ use crate::fatal::c_text;
 use crate::guard::{self, Fail};
 use crate::system;
 
-/// The minimum stack of a callback. `rsl_replicated.h` saves and loads a state by recursion, up to its `max_depth`.
+/// The minimum stack of a callback. `rsl_replicated.h` saves and loads a state by recursion, up to its
+/// `max_depth`.
 const STACK_FOR_STATES: usize = 8 << 20;
 
 /// A running member, and a handle to the thread that runs its completion callbacks.
@@ -28,8 +29,8 @@ pub(super) type Slot = Arc<RwLock<Option<Running>>>;
 /// One member of a set.
 pub struct rsl_replica {
     pub(super) slot: Slot,
-    /// Signals that the application's `release` callback has returned. It is `None` for a member of a test set, because such a member is
-    /// stopped only through the test set.
+    /// Signals that the application's `release` callback has returned. It is `None` for a member of a test
+    /// set, because such a member is stopped only through the test set.
     pub(super) released: Option<Arc<Released>>,
 }
 
@@ -57,8 +58,8 @@ pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result
     Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
 }
 
-/// Fails in a child of `fork`. Such a child has none of the library's threads, so a call that waits for one of them
-/// would wait for ever.
+/// Fails in a child of `fork`. Such a child has none of the library's threads, so a call that waits for one
+/// of them would wait for ever.
 pub(super) fn check_process() -> Result<(), Fail> {
     if system::is_forked() {
         return Err(Fail::new(
@@ -69,7 +70,8 @@ pub(super) fn check_process() -> Result<(), Fail> {
     Ok(())
 }
 
-/// Calls `start`. If `start` fails, this function waits until the application's `release` callback has returned.
+/// Calls `start`. If `start` fails, this function waits until the application's `release` callback has
+/// returned.
 pub(super) fn starting<T>(
     application: rsl_application,
     start: impl FnOnce(Arc<Table>, Arc<Released>) -> Result<T, Fail>,
@@ -97,8 +99,8 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
-    // The replica is started in a task, because this thread may be the completion thread of another replica. Such a thread cannot enter a
-    // second tokio runtime.
+    // The replica is started in a task, because this thread may be the completion thread of another replica.
+    // Such a thread cannot enter a second tokio runtime.
     let (sender, started) = mpsc::channel();
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
     let member =
@@ -113,12 +115,12 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     Ok((member, caller))
 }
 
-/// Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as long as the restore takes, and
-/// does not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists further
-/// settings.
+/// Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as
+/// long as the restore takes, and does not wait for other members. docs/SETTINGS.md lists the settings that
+/// the environment can override, and docs/FFI.md lists further settings.
 ///
-/// Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any other failure to start gives
-/// `RSL_E_FAILED`.
+/// Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any
+/// other failure to start gives `RSL_E_FAILED`.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -143,8 +145,8 @@ pub unsafe extern "C" fn rsl_replica_start(
 }
 
 impl rsl_replica {
-    /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive kind of callback than
-    /// `inside`.
+    /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive
+    /// kind of callback than `inside`.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
         inside.at_most()?;
         check_process()?;
@@ -166,10 +168,11 @@ impl rsl_replica {
     }
 }
 
-/// Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every later call gives RSL_E_STATE.
-/// The function returns when each call is completed, each state is destroyed and the `release` callback has returned. Inside a callback it
-/// returns at once, and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set
-/// it does nothing.
+/// Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every
+/// later call gives RSL_E_STATE. The function returns when each call is completed, each state is destroyed
+/// and the `release` callback has returned. Inside a callback it returns at once, and these steps happen
+/// afterwards. Any thread may call it at any time, and more than once. For a member of a test set it does
+/// nothing.
 ///
 /// # Safety
 /// `replica` is NULL or a handle.
@@ -182,7 +185,8 @@ pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_st
     })
 }
 
-/// Stops the replica, and frees its handle. No other thread and no callback may use the handle any more. NULL is ignored.
+/// Stops the replica, and frees its handle. No other thread and no callback may use the handle any more. NULL
+/// is ignored.
 ///
 /// # Safety
 /// `replica` is NULL or a handle.
@@ -243,7 +247,8 @@ pub unsafe extern "C" fn rsl_replica_get_members(
     })
 }
 
-/// Passes the health of the replica to the callback `take`, and then returns. The call waits a second at most.
+/// Passes the health of the replica to the callback `take`, and then returns. The call waits a second at
+/// most.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

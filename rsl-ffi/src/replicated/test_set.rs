@@ -20,13 +20,14 @@ use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
-/// A set for tests. Its members run in this process, on loopback and in a temporary directory. Their ids are numbers, starting at 0.
+/// A set for tests. Its members run in this process, on loopback and in a temporary directory. Their ids are
+/// numbers, starting at 0.
 ///
-/// The functions of the set block for at most a minute per step, and must not be called from callbacks. RSL_E_FAILED means that the test
-/// has failed.
+/// The functions of the set block for at most a minute per step, and must not be called from callbacks.
+/// RSL_E_FAILED means that the test has failed.
 ///
-/// A function that stops members first waits for all other calls on the set. So if a call can finish only after members have stopped,
-/// making it on the set would deadlock. Make it on a member's handle instead.
+/// A function that stops members first waits for all other calls on the set. So if a call can finish only
+/// after members have stopped, making it on the set would deadlock. Make it on a member's handle instead.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
     /// One slot for each member, which holds the member while it runs. A member's handles refer to its slot.
@@ -35,7 +36,8 @@ pub struct rsl_test_set {
     released: Arc<Released>,
 }
 
-/// A guard that restores the running members to `rsl_test_set::slots` when it is dropped, even if the test operation has failed.
+/// A guard that restores the running members to `rsl_test_set::slots` when it is dropped, even if the test
+/// operation has failed.
 struct Emptied<'a>(&'a rsl_test_set);
 
 impl Drop for Emptied<'_> {
@@ -64,8 +66,9 @@ impl rsl_test_set {
         self.caller.runtime().block_on(step)
     }
 
-    /// Runs a test operation that stops `member`. If `member` is `None`, the operation may stop any member. The affected members are first
-    /// removed from `slots`, because stopping a member waits until no reference to it remains.
+    /// Runs a test operation that stops `member`. If `member` is `None`, the operation may stop any member.
+    /// The affected members are first removed from `slots`, because stopping a member waits until no
+    /// reference to it remains.
     fn change<T>(
         &self,
         member: Option<usize>,
@@ -89,16 +92,18 @@ fn or_fail<T>(result: io::Result<T>) -> T {
 fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> String, Fail> {
     let view = view.ok_or_else(|| Fail::argument("view: is NULL"))?;
     Ok(move |foreign: &Foreign| {
-        // SAFETY: the application has supplied the function and its context for this call, and the state is locked for reading.
+        // SAFETY: the application has supplied the function and its context for this call, and the state is
+        // locked for reading.
         let text =
             foreign.state().and_then(|state| written("view", |into| unsafe { view(ctx, state, into) }));
-        // Invalid UTF-8 is escaped instead of replaced, so that different outputs of the `view` callback do not look alike.
+        // Invalid UTF-8 is escaped instead of replaced, so that different outputs of the `view` callback do
+        // not look alike.
         String::from_utf8(or_fail(text)).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
     })
 }
 
-/// Starts a test set of 1 to 254 members, and waits until all have begun to vote and one is the leader. The set chooses directories, ids
-/// and addresses itself, and ignores the environment.
+/// Starts a test set of 1 to 254 members, and waits until all have begun to vote and one is the leader. The
+/// set chooses directories, ids and addresses itself, and ignores the environment.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -137,8 +142,9 @@ pub unsafe extern "C" fn rsl_test_set_start(
     })
 }
 
-/// Ends the members and removes their files. Like `rsl_replica_stop`, the call waits until that is done, except inside a callback. No other
-/// thread may use the set any more, but the handles of its members stay valid. NULL is ignored.
+/// Ends the members and removes their files. Like `rsl_replica_stop`, the call waits until that is done,
+/// except inside a callback. No other thread may use the set any more, but the handles of its members stay
+/// valid. NULL is ignored.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -159,8 +165,9 @@ pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
     });
 }
 
-/// Stores a new handle of a member in `*replica`. Release the handle with `rsl_replica_free`. The handle stays valid when the member
-/// restarts, and gives RSL_E_STATE while the member is stopped. Callbacks may call this.
+/// Stores a new handle of a member in `*replica`. Release the handle with `rsl_replica_free`. The handle
+/// stays valid when the member restarts, and gives RSL_E_STATE while the member is stopped. Callbacks may
+/// call this.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -189,8 +196,9 @@ pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *
     })
 }
 
-/// Applies a command exactly once, even if elections occur meanwhile. The function calls `done` with the answer before it returns `RSL_OK`.
-/// Of the argument `write`, only the bytes and the required version are used.
+/// Applies a command exactly once, even if elections occur meanwhile. The function calls `done` with the
+/// answer before it returns `RSL_OK`. Of the argument `write`, only the bytes and the required version are
+/// used.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -246,7 +254,8 @@ pub unsafe extern "C" fn rsl_test_set_wipe(set: *const rsl_test_set, member: u32
     })
 }
 
-/// Cuts these members off from all others, and replaces any earlier partition. An empty list ends the partition.
+/// Cuts these members off from all others, and replaces any earlier partition. An empty list ends the
+/// partition.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -263,8 +272,8 @@ pub unsafe extern "C" fn rsl_test_set_partition(
     })
 }
 
-/// Checks that all running members have the same state, except those that are cut off. It waits until the members are up to date, calls
-/// view for each of them on this thread, and fails if the texts differ.
+/// Checks that all running members have the same state, except those that are cut off. It waits until the
+/// members are up to date, calls view for each of them on this thread, and fails if the texts differ.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -280,9 +289,10 @@ pub unsafe extern "C" fn rsl_test_set_same_state(
     })
 }
 
-/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. After `RSL_E_FAILED`,
-/// the error message names the first clause that was violated. The set needs three members. During the test, calls on their handles return
-/// `RSL_E_STATE`. The function calls draw and view on this thread.
+/// Checks each clause of the application's contract, and then runs the set through the given number of random
+/// faults. After `RSL_E_FAILED`, the error message names the first clause that was violated. The set needs
+/// three members. During the test, calls on their handles return `RSL_E_STATE`. The function calls draw and
+/// view on this thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -302,8 +312,9 @@ pub unsafe extern "C" fn rsl_test_set_shake(
     })
 }
 
-/// Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70 commands that start from the
-/// current state, with their answers, digests and some checkpoints. The function calls draw on this thread. Since ABI 1.15.
+/// Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70
+/// commands that start from the current state, with their answers, digests and some checkpoints. The function
+/// calls draw on this thread. Since ABI 1.15.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -320,9 +331,9 @@ pub unsafe extern "C" fn rsl_test_set_record_history(
     })
 }
 
-/// Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's checkpoints and replays its commands
-/// in this process, and compares the digests with the recorded ones. If there is no digest, it compares the answers. RSL_E_FAILED names the
-/// first difference. Since ABI 1.15.
+/// Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's
+/// checkpoints and replays its commands in this process, and compares the digests with the recorded ones. If
+/// there is no digest, it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -336,9 +347,9 @@ pub unsafe extern "C" fn rsl_test_set_check_history(
     })
 }
 
-/// Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in a
-/// set that has set_version, and leaves out the commands that need a higher version. It also holds the texts of
-/// view. The function calls draw and view on this thread. Since ABI 1.20.
+/// Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in
+/// a set that has set_version, and leaves out the commands that need a higher version. It also holds the
+/// texts of view. The function calls draw and view on this thread. Since ABI 1.20.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -359,8 +370,8 @@ pub unsafe extern "C" fn rsl_test_set_record_history_with(
     })
 }
 
-/// Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks that
-/// view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
+/// Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks
+/// that view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -380,7 +391,8 @@ fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Comm
     let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
     Ok(move |random| {
         let mut required_version = 0;
-        // SAFETY: the application has supplied `draw` and its context for this call, and the pointers stay valid until `draw` returns.
+        // SAFETY: the application has supplied `draw` and its context for this call, and the pointers stay
+        // valid until `draw` returns.
         let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
         Command { bytes: or_fail(bytes).into(), required_version }
     })

@@ -20,11 +20,11 @@ pub const RSL_OUTCOME_NOT_LEADER: i32 = 1;
 pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
 /// The request was rejected because too many requests are already waiting.
 pub const RSL_OUTCOME_BUSY: i32 = 3;
-/// The command was rejected: it is too large, its idempotency key or the key's retention time is invalid, or an operator has ordered the
-/// command to be skipped.
+/// The command was rejected: it is too large, its idempotency key or the key's retention time is invalid, or
+/// an operator has ordered the command to be skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a library release that does not
-/// support this kind of idempotency key.
+/// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a
+/// library release that does not support this kind of idempotency key.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -34,12 +34,13 @@ pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
 pub const RSL_OUTCOME_OUTDATED: i32 = 8;
 /// The request has already been applied, but its answer can no longer be returned.
 pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
-/// The set no longer has a record of this client. The client's next request number must exceed the outcome's field `number`.
+/// The set no longer has a record of this client. The client's next request number must exceed the outcome's
+/// field `number`.
 pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
 /// The state could not be brought up to date in time.
 pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
-/// The reader of the stream has fallen behind, and the member no longer has the requested commands. The outcome holds the position of the
-/// oldest command that is still available.
+/// The reader of the stream has fallen behind, and the member no longer has the requested commands. The
+/// outcome holds the position of the oldest command that is still available.
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
@@ -51,7 +52,8 @@ pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
 /// The call was cancelled with `rsl_cancel_wait`. Since ABI 1.17.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
-/// Flag of a write: the fields `client` and `number` identify the request, and the command is applied once however often it is repeated.
+/// Flag of a write: the fields `client` and `number` identify the request, and the command is applied once
+/// however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only the leader accepts the write, and the write has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
@@ -63,10 +65,11 @@ pub const RSL_WRITE_KEY: u32 = 4;
 /// bytes as the first time. Every member needs release 1.3.0 from then on. Since ABI 1.20.
 pub const RSL_WRITE_REQUEST: u32 = 8;
 
-/// The library may verify a checkpoint by loading it into a temporary second state, which may share data with the first. If the application
-/// has no `snapshot` callback, no command is applied during the verification.
+/// The library may verify a checkpoint by loading it into a temporary second state, which may share data with
+/// the first. If the application has no `snapshot` callback, no command is applied during the verification.
 pub const RSL_STATES_MAY_SHARE: u64 = 1;
-/// Like `RSL_STATES_MAY_SHARE`, but the two states share no data. Verifying a checkpoint therefore never keeps commands from being applied.
+/// Like `RSL_STATES_MAY_SHARE`, but the two states share no data. Verifying a checkpoint therefore never
+/// keeps commands from being applied.
 pub const RSL_STATES_SEPARATE: u64 = 2;
 
 /// The diagnostic log level for debugging details.
@@ -113,14 +116,15 @@ impl From<rsl_position> for Position {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_command {
-    /// The bytes of the command. In a stream, NULL means that only the time advanced, and the application got no command.
+    /// The bytes of the command. In a stream, NULL means that only the time advanced, and the application got
+    /// no command.
     pub bytes: *const u8,
     /// The number of bytes.
     pub len: usize,
     /// The position of the command in the log.
     pub position: rsl_position,
-    /// The time of the command's batch, in microseconds since 1970. It advances with each command only if timekeeping is enabled for the
-    /// application; see the advance callback.
+    /// The time of the command's batch, in microseconds since 1970. It advances with each command only if
+    /// timekeeping is enabled for the application; see the advance callback.
     pub time_us: u64,
 }
 
@@ -170,83 +174,93 @@ pub struct rsl_setting {
     pub value: *const c_char,
 }
 
-/// The callbacks and options of an application. A state in memory needs `create`, `destroy`, `apply`, `load`, and either `save` or
-/// `snapshot`. Setting `commit` declares a state on disk, which also needs `begin`, `rollback`, `sync`, `note` and `snapshot`. Every other
-/// callback may be NULL.
+/// The callbacks and options of an application. A state in memory needs `create`, `destroy`, `apply`, `load`,
+/// and either `save` or `snapshot`. Setting `commit` declares a state on disk, which also needs `begin`,
+/// `rollback`, `sync`, `note` and `snapshot`. Every other callback may be NULL.
 ///
-/// A callback with an integer result returns 0 on success, and the result of `rsl_callback_failed` on failure. A failure of `create`,
-/// `use_version`, `advance`, `alarm`, `apply`, `begin`, `commit`, `sync` or `note` stops this member. Callbacks that take a const state may
-/// run concurrently with each other and with reads. All others have exclusive access to the state.
+/// A callback with an integer result returns 0 on success, and the result of `rsl_callback_failed` on
+/// failure. A failure of `create`, `use_version`, `advance`, `alarm`, `apply`, `begin`, `commit`, `sync` or
+/// `note` stops this member. Callbacks that take a const state may run concurrently with each other and with
+/// reads. All others have exclusive access to the state.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_application {
     /// sizeof(rsl_application).
     pub struct_size: u32,
-    /// The version of this build of the service. The set switches to a higher version once all members support it.
+    /// The version of this build of the service. The set switches to a higher version once all members
+    /// support it.
     pub version: u32,
     /// The context pointer that is passed to the callbacks `create`, `log` and `release`.
     pub ctx: *mut c_void,
-    /// Tells the application that no further callback follows. The library calls it once each time this struct is passed to a start
-    /// function, even if the start fails. It is not called if the start returns `RSL_E_ABI`.
+    /// Tells the application that no further callback follows. The library calls it once each time this
+    /// struct is passed to a start function, even if the start fails. It is not called if the start returns
+    /// `RSL_E_ABI`.
     pub release: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Receives an entry of the diagnostic log, on any thread. It must return quickly, and must not call any function of a replica. If it
-    /// is NULL, entries go to standard error.
+    /// Receives an entry of the diagnostic log, on any thread. It must return quickly, and must not call any
+    /// function of a replica. If it is NULL, entries go to standard error.
     pub log: Option<unsafe extern "C" fn(ctx: *mut c_void, level: i32, text: *const c_char)>,
     /// The lowest RSL_ENTRY level that is logged. 0 means warnings.
     pub log_level: i32,
-    /// Creates a state. For a state in memory, the argument store is NULL, and the callback creates an empty state; it is called
-    /// before each load. For a state on disk, the callback opens the state in the existing directory that store names.
+    /// Creates a state. For a state in memory, the argument store is NULL, and the callback creates an empty
+    /// state; it is called before each load. For a state on disk, the callback opens the state in the
+    /// existing directory that store names.
     pub create:
         Option<unsafe extern "C" fn(ctx: *mut c_void, store: *const c_char, state: *mut *mut c_void) -> i32>,
-    /// Frees a state. It is called after all snapshots of that state have been freed, and may run on any thread.
+    /// Frees a state. It is called after all snapshots of that state have been freed, and may run on any
+    /// thread.
     pub destroy: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. Report an
-    /// invalid command in the answer, and do not return a failure, which would stop every member.
+    /// Applies a command, and writes its answer. The new state and the answer must depend only on the old
+    /// state and the command. Report an invalid command in the answer, and do not return a failure, which
+    /// would stop every member.
     pub apply: Option<
         unsafe extern "C" fn(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32,
     >,
     /// Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
     pub save: Option<unsafe extern "C" fn(state: *const c_void, into: *mut rsl_output) -> i32>,
-    /// Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep the values
-    /// that it stores for the library (see `rsl_note`).
+    /// Loads a saved state. A state in memory is newly created before this call. A state on disk must replace
+    /// its data, but keep the values that it stores for the library (see `rsl_note`).
     pub load: Option<unsafe extern "C" fn(state: *mut c_void, from: *mut rsl_input) -> i32>,
-    /// Creates a snapshot of the current state, which another thread saves while further commands are applied.
+    /// Creates a snapshot of the current state, which another thread saves while further commands are
+    /// applied.
     pub snapshot: Option<unsafe extern "C" fn(state: *const c_void, snapshot: *mut *mut c_void) -> i32>,
     /// Writes a snapshot in the same format as save. It is called at most once for each snapshot.
     pub save_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void, into: *mut rsl_output) -> i32>,
     /// Frees a snapshot, on any thread.
     pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
-    /// Receives the service version that the set uses. It is called after a load, and before each batch of commands.
+    /// Receives the service version that the set uses. It is called after a load, and before each batch of
+    /// commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
-    /// Receives the time of the set, which applies to the commands that follow. For a state in memory, setting this callback enables
-    /// timekeeping.
+    /// Receives the time of the set, which applies to the commands that follow. For a state in memory,
+    /// setting this callback enables timekeeping.
     pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
-    /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
-    /// calls this after each batch.
+    /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at
+    /// UINT64_MAX. The library calls this after each batch.
     pub alarm: Option<unsafe extern "C" fn(state: *mut c_void, time_us: *mut u64) -> i32>,
-    /// Sets `*digest` to a hash of the state, which the members compare. If the callback fails, this digest is skipped.
+    /// Sets `*digest` to a hash of the state, which the members compare. If the callback fails, this digest
+    /// is skipped.
     pub digest: Option<unsafe extern "C" fn(state: *const c_void, digest: *mut u64) -> i32>,
     /// Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
     pub begin: Option<unsafe extern "C" fn(state: *mut c_void) -> i32>,
-    /// Stores `notes`, the library's own key-value pairs, in the transaction, and commits the transaction. The commit need not be durable,
-    /// but must be atomic even in a crash.
+    /// Stores `notes`, the library's own key-value pairs, in the transaction, and commits the transaction.
+    /// The commit need not be durable, but must be atomic even in a crash.
     pub commit: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Rolls the transaction back, after commit or another callback in the transaction has failed.
     pub rollback: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Stores `notes`, the library's own key-value pairs, if there are any. Then makes the whole state durable.
+    /// Stores `notes`, the library's own key-value pairs, if there are any. Then makes the whole state
+    /// durable.
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
-    /// Looks up the value that `commit` or `sync` has stored for the library under `key`, and writes it to `into`. Writes nothing if the
-    /// key is absent. A stored value is never empty.
+    /// Looks up the value that `commit` or `sync` has stored for the library under `key`, and writes it to
+    /// `into`. Writes nothing if the key is absent. A stored value is never empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
-    /// An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0 disables that verification for a
-    /// state in memory. Since ABI 1.15.
+    /// An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0
+    /// disables that verification for a state in memory. Since ABI 1.15.
     pub states: u64,
-    /// Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application. Otherwise it is 0. Since ABI
-    /// 1.18.
+    /// Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application.
+    /// Otherwise it is 0. Since ABI 1.18.
     pub digest_scheme: u32,
-    /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
-    /// then ignores the order when it checks that a repeated request has the same command. JSON commands do not need this.
-    /// Since ABI 1.18.
+    /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash
+    /// set. The library then ignores the order when it checks that a repeated request has the same command.
+    /// JSON commands do not need this. Since ABI 1.18.
     pub has_unordered_commands: u32,
 }
 
@@ -272,7 +286,8 @@ pub struct rsl_write {
     pub required_version: u32,
     /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
     pub key: rsl_slice,
-    /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI 1.16.
+    /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI
+    /// 1.16.
     pub retention_ms: u64,
     /// With RSL_WRITE_REQUEST: what the client has asked for, such as the method, path and body of an HTTP
     /// request. It may have any length, because only its SHA-256 is kept. Since ABI 1.20.
@@ -287,7 +302,8 @@ pub struct rsl_outcome {
     pub code: i32,
     /// 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
     pub is_not_executed: i32,
-    /// The error message if the call has failed, or the path of the checkpoint file if the call has taken a checkpoint.
+    /// The error message if the call has failed, or the path of the checkpoint file if the call has taken a
+    /// checkpoint.
     pub text: *const c_char,
     /// The answer to a write.
     pub answer: *const u8,
@@ -299,21 +315,22 @@ pub struct rsl_outcome {
     pub command_count: usize,
     /// The position from which to continue streaming commands. It is set after a read or a stream call.
     pub position: rsl_position,
-    /// If the outcome is `RSL_OUTCOME_FORGOTTEN`, the client's next request number must be greater than this value.
+    /// If the outcome is `RSL_OUTCOME_FORGOTTEN`, the client's next request number must be greater than this
+    /// value.
     pub number: u64,
     /// The id of the leader, or an empty string. It is set after a failed write or a change of the leader.
     pub leader: *const c_char,
     /// The address at which clients reach the leader, or an empty string.
     pub leader_address: *const c_char,
-    /// The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that has no encoded form
-    /// has NULL for its bytes. Since ABI 1.16.
+    /// The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that
+    /// has no encoded form has NULL for its bytes. Since ABI 1.16.
     pub answers: *const rsl_slice,
     /// The number of answers.
     pub answer_count: usize,
     /// The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
     pub progress: *const rsl_replica_progress,
-    /// For each command of a stream: the position to pass to a subscription in order to continue after that command.
-    /// Since ABI 1.19.
+    /// For each command of a stream: the position to pass to a subscription in order to continue after that
+    /// command. Since ABI 1.19.
     pub next_positions: *const rsl_position,
 }
 
@@ -357,15 +374,17 @@ pub struct rsl_restore {
     pub struct_size: u32,
     /// The path of the backup file.
     pub backup: *const c_char,
-    /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. The text must be the same
-    /// for all members.
+    /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same
+    /// backup. The text must be the same for all members.
     pub token: *const c_char,
-    /// NULL, or a member directory of the set that the backup was taken from. Commands in that directory's logs that are newer than the
-    /// backup are restored too.
+    /// NULL, or a member directory of the set that the backup was taken from. Commands in that directory's
+    /// logs that are newer than the backup are restored too.
     pub logs: *const c_char,
-    /// If the field `logs` is set: only commands before this position are restored. A decree of 0 means no limit.
+    /// If the field `logs` is set: only commands before this position are restored. A decree of 0 means no
+    /// limit.
     pub until_position: rsl_position,
-    /// If the field `logs` is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no limit.
+    /// If the field `logs` is set: only commands before this time are restored. It is in microseconds since
+    /// 1970, and 0 means no limit.
     pub until_time_us: u64,
 }
 
@@ -380,7 +399,8 @@ pub type rsl_health_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, health: i
 /// Writes the whole state as text, in a deterministic order.
 pub type rsl_view_fn =
     Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void, into: *mut rsl_output) -> i32>;
-/// Generates a test command from a random number, and writes it. The callback may also set the version that the command needs.
+/// Generates a test command from a random number, and writes it. The callback may also set the version that
+/// the command needs.
 pub type rsl_draw_fn = Option<
     unsafe extern "C" fn(
         ctx: *mut c_void,

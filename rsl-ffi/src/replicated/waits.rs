@@ -1,7 +1,7 @@
 //! The calls that only wait or read, and can therefore be cancelled.
 //!
-//! Each such call is identified by a number that is never used again. So a cancellation needs no handle, and is harmless however late it
-//! comes.
+//! Each such call is identified by a number that is never used again. So a cancellation needs no handle, and
+//! is harmless however late it comes.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,7 +16,8 @@ use super::RSL_OUTCOME_CANCELLED;
 use super::caller::Outcome;
 use super::replica::check_process;
 
-/// The pending calls that can be cancelled. The id of each call maps to the sender of a channel. Dropping the sender cancels the call.
+/// The pending calls that can be cancelled. The id of each call maps to the sender of a channel. Dropping the
+/// sender cancels the call.
 struct Open {
     last: u64,
     waits: BTreeMap<u64, oneshot::Sender<()>>,
@@ -25,7 +26,8 @@ struct Open {
 static OPEN: Mutex<Open> = Mutex::new(Open { last: 0, waits: BTreeMap::new() });
 
 thread_local! {
-    /// The id of this thread's last asynchronous call, or 0 if that call cannot be cancelled. See [`rsl_last_wait`].
+    /// The id of this thread's last asynchronous call, or 0 if that call cannot be cancelled. See
+    /// [`rsl_last_wait`].
     pub(super) static LAST_WAIT: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -58,8 +60,8 @@ impl Wait {
         Wait { number, cancelled }
     }
 
-    /// Runs the future from `begin` and returns its outcome, unless the call is cancelled first. The future is created lazily, because many
-    /// calls may be cancelled before the completion thread starts them.
+    /// Runs the future from `begin` and returns its outcome, unless the call is cancelled first. The future
+    /// is created lazily, because many calls may be cancelled before the completion thread starts them.
     pub(super) async fn run<F: Future<Output: Into<Outcome>>>(
         mut self,
         begin: impl FnOnce() -> F,
@@ -77,17 +79,19 @@ impl Wait {
     }
 }
 
-/// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with rsl_cancel_wait. The cancellable calls
-/// are rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. After any other asynchronous call the
-/// result is 0, because such a call has effects that cannot be undone. Since ABI 1.17.
+/// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with
+/// rsl_cancel_wait. The cancellable calls are rsl_replica_read, _next, _subscribe, _leader_changed,
+/// _progress_changed, _ready and _ended. After any other asynchronous call the result is 0, because such a
+/// call has effects that cannot be undone. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()
 }
 
-/// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once, with
-/// RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. It does nothing if the number is 0
-/// or the call has already completed, even if the call's replica has been freed. Since ABI 1.17.
+/// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback
+/// is still called once, with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never
+/// blocks or calls back. It does nothing if the number is 0 or the call has already completed, even if the
+/// call's replica has been freed. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_wait(wait: u64) {
     guard!(caught, [] {

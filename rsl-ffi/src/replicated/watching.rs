@@ -37,7 +37,8 @@ async fn portion(
         outcome.commands.push(applied);
         outcome.answers.push(answer.map(|bytes| AnswerBytes(bytes.into())));
         next_positions.push(bindings::named_position(&stream).into());
-        // Add further commands that are ready. A stream error is ignored here, because the next call will return the same error.
+        // Add further commands that are ready. A stream error is ignored here, because the next call will
+        // return the same error.
         if outcome.commands.len() < PORTION
             && let Poll::Ready(Ok(more)) =
                 std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
@@ -48,9 +49,10 @@ async fn portion(
     Ok(Outcome { next_positions: next_positions.into(), position: position(&stream).into(), ..outcome })
 }
 
-/// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and the next position. It holds
-/// no commands if none arrives within timeout_ms. A member buffers only recent commands (see the setting `stream_memory`), and only those
-/// that it has applied since it loaded its state. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
+/// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and
+/// the next position. It holds no commands if none arrives within timeout_ms. A member buffers only recent
+/// commands (see the setting `stream_memory`), and only those that it has applied since it loaded its state.
+/// The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -68,9 +70,10 @@ pub unsafe extern "C" fn rsl_replica_next(
     })
 }
 
-/// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume. That happens if the position is
-/// NULL, is no longer buffered by this member, or predates a recovery or a restore. Pass the position from each outcome to the next call,
-/// at any member. The field `index` of that position also identifies the set's history. Since ABI 1.16.
+/// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume.
+/// That happens if the position is NULL, is no longer buffered by this member, or predates a recovery or a
+/// restore. Pass the position from each outcome to the next call, at any member. The field `index` of that
+/// position also identifies the set's history. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -104,8 +107,9 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
     })
 }
 
-/// Completes when the id of the leader, as this member sees it, differs from the argument `known`. The outcome names the new leader. An
-/// empty id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
+/// Completes when the id of the leader, as this member sees it, differs from the argument `known`. The
+/// outcome names the new leader. An empty id, in the argument or in the outcome, means that there is an
+/// election. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -137,8 +141,8 @@ pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_re
     }
 }
 
-/// Completes with the progress of this member, as soon as the progress differs from the argument `known`, or the member has ended. Since
-/// ABI 1.16.
+/// Completes with the progress of this member, as soon as the progress differs from the argument `known`, or
+/// the member has ended. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

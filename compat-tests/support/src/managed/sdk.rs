@@ -32,7 +32,8 @@ impl Sdk {
         Sdk::find_in(&path(), &cache())
     }
 
-    /// Like [`Sdk::find`], but where there is none, the `micromamba` on the path installs it from conda-forge.
+    /// Like [`Sdk::find`], but where there is none, the `micromamba` on the path installs it from
+    /// conda-forge.
     ///
     /// # Errors
     /// With what to install, if there is no `micromamba`, the user declines, or the installation fails.
@@ -69,7 +70,8 @@ impl Sdk {
         let will_do = |version: &str| {
             version.split('.').next().and_then(|major| major.parse::<u32>().ok()) >= Some(VERSION)
         };
-        // The lines are "10.0.100 [DIRECTORY]", the newest last, and "Microsoft.AspNetCore.App 10.0.0 [DIRECTORY]".
+        // The lines are "10.0.100 [DIRECTORY]", the newest last, and "Microsoft.AspNetCore.App 10.0.0
+        // [DIRECTORY]".
         let (sdks, runtimes) = (list("--list-sdks")?, list("--list-runtimes")?);
         let (version, sdks) = sdks.lines().last()?.strip_suffix(']')?.split_once(" [")?;
         let mut web = runtimes.lines().filter_map(|line| line.strip_prefix("Microsoft.AspNetCore.App "));
@@ -110,7 +112,8 @@ impl Sdk {
     pub fn compiler(&self) -> Command {
         let mut csc = self.dotnet();
         csc.arg("exec").arg(self.directory.join("Roslyn/bincore/csc.dll"));
-        // The sources are C# 7.2, as mono's compiler checks; a later language is needed to write down what may be null.
+        // The sources are C# 7.2, as mono's compiler checks; a later language is needed to write down what
+        // may be null.
         csc.args(["-nologo", "-noconfig", "-nostdlib", "-langversion:8", "-nullable:annotations"]);
         csc.args(["-warnaserror", "-unsafe"]);
         csc.args(["-optimize", "-debug:portable", "-deterministic", "-define:NETSTANDARD2_0"]);
@@ -127,8 +130,8 @@ fn program(name: &str, path: &OsStr) -> Option<PathBuf> {
     std::env::split_paths(path).map(|directory| directory.join(name)).find(|file| file.is_file())
 }
 
-/// Installs into a directory of its own and renames that, so an interrupted installation is never taken for an SDK. The
-/// packages find their files by relative paths, and do not mind.
+/// Installs into a directory of its own and renames that, so an interrupted installation is never taken for
+/// an SDK. The packages find their files by relative paths, and do not mind.
 fn install(micromamba: &Path, cache: &Path) -> Result<()> {
     for entry in fs::read_dir(cache)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
@@ -144,7 +147,8 @@ fn install(micromamba: &Path, cache: &Path) -> Result<()> {
     create.args(["create", "--prefix"]).arg(&prefix).args(["--yes", "--quiet"]);
     create.args(["--override-channels", "--channel", "conda-forge"]);
     create.args(["dotnet-sdk", "dotnet-aspnetcore"].map(|package| format!("{package}={VERSION}")));
-    // The downloads go away with the stage, so an interruption cannot damage the user's own cache of packages.
+    // The downloads go away with the stage, so an interruption cannot damage the user's own cache of
+    // packages.
     create.env("CONDA_PKGS_DIRS", stage.path().join("downloads"));
     let status = create.stdin(Stdio::null()).status().with_context(|| micromamba.display().to_string())?;
     ensure!(status.success(), "micromamba could not install it ({status})");
@@ -159,7 +163,8 @@ fn install(micromamba: &Path, cache: &Path) -> Result<()> {
 mod tests {
     use super::*;
 
-    /// A `micromamba` that counts its runs and installs the script `new`. With a file `fails`, it fails after that.
+    /// A `micromamba` that counts its runs and installs the script `new`. With a file `fails`, it fails after
+    /// that.
     const MICROMAMBA: &str = r#"here=${0%/*}; echo "$*" >>"$here/runs"
         mkdir -p "$3/lib/dotnet" && cp "$here/new" "$3/lib/dotnet/dotnet" && [ ! -e "$here/fails" ]"#;
 
@@ -183,7 +188,8 @@ mod tests {
         }
 
         fn script(&self, name: &str, text: &str) {
-            // A child writes the file: one that this process has open for writing cannot be executed while another test forks.
+            // A child writes the file: one that this process has open for writing cannot be executed while
+            // another test forks.
             let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$2" && chmod +x "$2""#;
             crate::native::run(Command::new("sh").args(["-c", write, "sh", text]).arg(self.file(name)))
                 .unwrap();

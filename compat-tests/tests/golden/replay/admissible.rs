@@ -9,7 +9,8 @@ use super::test_replica::Said;
 
 /// A message of the replica's own that is not in the record, although the peer could have got it.
 pub(crate) fn is_surplus(capture: &Capture, id: MemberId, said: &Said) -> bool {
-    // The engine asks an added member how far it is until it follows. Legacy answers that, but the record has no such answer.
+    // The engine asks an added member how far it is until it follows. Legacy answers that, but the record has
+    // no such answer.
     let asks_laggard = said.message == Engine::question_for_newcomers(said.message.header().version);
     match said.to {
         Destination::Peer(peer) => !asks_laggard && capture.is_connected(id, peer, said.at),

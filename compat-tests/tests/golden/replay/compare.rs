@@ -23,9 +23,9 @@ pub(crate) fn says_the_same(ours: &Message, theirs: &Message) -> bool {
         }
 }
 
-/// Whether a status may be read while the replica goes through `candidates`. Legacy reads its state from another thread
-/// without a lock [HARD-347]: promise and role, which are informational [WIRE-96], may be those of a moment before or
-/// after the rest.
+/// Whether a status may be read while the replica goes through `candidates`. Legacy reads its state from
+/// another thread without a lock [HARD-347]: promise and role, which are informational [WIRE-96], may be
+/// those of a moment before or after the rest.
 pub(crate) fn may_be_read(candidates: &[Message], recorded: &StatusResponse) -> bool {
     let known = || {
         candidates.iter().filter_map(|said| match said {

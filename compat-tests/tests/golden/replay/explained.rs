@@ -1,18 +1,20 @@
-//! What the engine says otherwise than legacy, on purpose. The model has no such table: it has to say what legacy said.
+//! What the engine says otherwise than legacy, on purpose. The model has no such table: it has to say what
+//! legacy said.
 //!
 //! | clause | legacy | engine |
 //! |---|---|---|
 //! | HARD-372 | a log without votes reports smallest decree 0, "I have everything" | 2^63-1 |
 //! | HARD-31, HARD-339 | the placeholder after a configuration change has checksum 0 | the right one |
 //!
-//! Where a deviation leads the conversation another way the rest of it cannot be compared: see [`leads_elsewhere`].
+//! Where a deviation leads the conversation another way the rest of it cannot be compared: see
+//! [`leads_elsewhere`].
 
 use rsl_core::engine::Status;
 use rsl_core::types::{Ballot, Decree};
 use rsl_core::wire::{Header, Join, LogRange, Message, PrepareAccepted, StatusResponse, Vote};
 
-/// Why the conversation goes another way from where legacy said `theirs`, if it does for a reason: the core is in this
-/// state and has said `said` to the same replica.
+/// Why the conversation goes another way from where legacy said `theirs`, if it does for a reason: the core
+/// is in this state and has said `said` to the same replica.
 pub(crate) fn leads_elsewhere(status: &Status, said: &[&Message], theirs: &Message) -> Option<&'static str> {
     match theirs {
         Message::Vote(theirs) => {

@@ -1,5 +1,5 @@
-//! Captured conversations of legacy clusters, replayed into the engine and into the legacy model: each takes the place
-//! of one recorded replica, gets what that replica received, and has to say what it said.
+//! Captured conversations of legacy clusters, replayed into the engine and into the legacy model: each takes
+//! the place of one recorded replica, gets what that replica received, and has to say what it said.
 
 mod admissible;
 mod capture;

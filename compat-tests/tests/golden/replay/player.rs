@@ -27,8 +27,8 @@ use super::test_replica::{Query, Said, Start, TestReplica};
 pub(crate) const EPOCH: Instant = Instant(1_000_000_000_000);
 /// Longest time a timer may need to bring a recorded message.
 const LONGEST_TIMER: Duration = Duration::from_secs(7);
-/// Seconds after which received messages have been looked at, whatever the record shows: a turn of legacy starts every
-/// 10 ms, but may be held up by learning or by the disk.
+/// Seconds after which received messages have been looked at, whatever the record shows: a turn of legacy
+/// starts every 10 ms, but may be held up by learning or by the disk.
 const LATENCIES: [f64; 3] = [0.1, 0.02, 0.01];
 /// An answer that is not in the record after this time is not given there.
 const ANSWERED_WITHIN: f64 = 0.3;
@@ -48,8 +48,8 @@ impl fmt::Display for Deviation {
     }
 }
 
-/// Received and not looked at yet: the engine thread of the recorded replica took it at some later time, connections and
-/// votes and other messages in any order [PROTO-54].
+/// Received and not looked at yet: the engine thread of the recorded replica took it at some later time,
+/// connections and votes and other messages in any order [PROTO-54].
 struct Pending {
     at: f64,
     from: Origin,
@@ -99,8 +99,8 @@ struct Replay<'a, C> {
     index: usize,
 }
 
-/// Replays until an order is found that explains the record. A `hardened` core may say otherwise what a hardening clause
-/// changes.
+/// Replays until an order is found that explains the record. A `hardened` core may say otherwise what a
+/// hardening clause changes.
 pub(crate) fn replay<C: Consensus>(capture: &Capture, id: &str, hardened: bool) -> Result<Outcome, Failed> {
     let events = capture.events(id);
     let id: MemberId = id.parse()?;
@@ -193,8 +193,8 @@ impl<C: Consensus> Replay<'_, C> {
         }
     }
 
-    /// Answers that the recorded replica does not give from here on, though their connection lasts. They are looked for
-    /// as soon as they are said: a choice that was wrong is found close to where it was made.
+    /// Answers that the recorded replica does not give from here on, though their connection lasts. They are
+    /// looked for as soon as they are said: a choice that was wrong is found close to where it was made.
     fn unrecorded(&mut self) -> Result<(), String> {
         let Some(test_replica) = &self.test_replica else { return Ok(()) };
         let extra = test_replica.said.iter().find(|said| match said.to {
@@ -284,7 +284,8 @@ impl<C: Consensus> Replay<'_, C> {
                 let known = self.sent.get(to).is_some_and(|(on, last)| *on != *connection && last == message);
                 self.sent.insert(*to, (*connection, message.clone()));
                 if known {
-                    // A packet that was interrupted is sent again, first of all, on the next connection [PROTO-34].
+                    // A packet that was interrupted is sent again, first of all, on the next
+                    // connection [PROTO-34].
                     return Ok(());
                 }
                 self.expect(Destination::Peer(*to), message, later)
@@ -329,8 +330,8 @@ impl<C: Consensus> Replay<'_, C> {
         Ok(())
     }
 
-    /// Whether, and as which of its words, the core has said `message`. What is said to a peer on a connection of the
-    /// replica's own leaves on the next one if that one breaks [PROTO-34].
+    /// Whether, and as which of its words, the core has said `message`. What is said to a peer on a
+    /// connection of the replica's own leaves on the next one if that one breaks [PROTO-34].
     fn find(&mut self, to: Destination, message: &Message) -> Result<Option<usize>, String> {
         let (hardened, capture, id) = (self.hardened, self.capture, self.id);
         let as_legacy = |ours: &Message, theirs: &Message| {
@@ -374,7 +375,8 @@ impl<C: Consensus> Replay<'_, C> {
             if earlier && matches!(destination, Destination::Connection(_)) {
                 skipped.push(said.message.clone());
             }
-            // What was to be said to a peer before was not said: there was no connection then, or it is surplus.
+            // What was to be said to a peer before was not said: there was no connection then, or it is
+            // surplus.
             let is_answer = matches!(destination, Destination::Connection(_));
             let skip = earlier && (said.message.id() == message.id() || is_answer);
             surplus += usize::from(skip && is_surplus(capture, id, said));

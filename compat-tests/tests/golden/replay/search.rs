@@ -1,4 +1,5 @@
-//! The orders in which a replica may have looked at what it had received, and the search for one that explains a record.
+//! The orders in which a replica may have looked at what it had received, and the search for one that
+//! explains a record.
 
 use rsl_core::engine::ConnectionId;
 
@@ -19,7 +20,8 @@ pub(crate) enum Choice {
     Call,
     /// The first message of this connection is looked at.
     Feed(ConnectionId),
-    /// The first vote of this connection is looked at, ahead of what came before it: votes have a queue of their own.
+    /// The first vote of this connection is looked at, ahead of what came before it: votes have a queue of
+    /// their own.
     FeedVote(ConnectionId),
     /// All its votes are looked at, ahead of what came before them.
     FeedVotes(ConnectionId),
@@ -27,8 +29,8 @@ pub(crate) enum Choice {
     Wait,
 }
 
-/// The choices of a replay. The record does not show in which order the threads of the recorded replica took what it had
-/// received: a replay tries the orders until one explains the record.
+/// The choices of a replay. The record does not show in which order the threads of the recorded replica took
+/// what it had received: a replay tries the orders until one explains the record.
 #[derive(Clone, Default)]
 pub(crate) struct Script {
     pub(crate) made: Vec<Made>,
@@ -60,8 +62,8 @@ impl Script {
         self.made.get(self.next - 1).map(|made| made.chosen)
     }
 
-    /// The same up to a choice, and there another one; the latest choices first. With `goes_on` what was chosen before
-    /// comes behind that, as far as it can.
+    /// The same up to a choice, and there another one; the latest choices first. With `goes_on` what was
+    /// chosen before comes behind that, as far as it can.
     fn variants(&self, last: usize, goes_on: bool) -> Vec<Script> {
         let first = self.made.len().saturating_sub(last);
         let mut variants = Vec::new();

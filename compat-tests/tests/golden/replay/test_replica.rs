@@ -32,8 +32,8 @@ pub(crate) struct Fetch {
     pub(crate) kind: FetchKind,
 }
 
-/// A StatusQuery that waits for the recorded answer. Legacy answers it on its network thread, at any moment between the
-/// recorded query and the recorded answer: all answers of that time are candidates.
+/// A StatusQuery that waits for the recorded answer. Legacy answers it on its network thread, at any moment
+/// between the recorded query and the recorded answer: all answers of that time are candidates.
 pub(crate) struct Query {
     pub(crate) from: Origin,
     pub(crate) message: Message,
@@ -102,8 +102,8 @@ impl<C: Consensus> TestReplica<C> {
             restore(&directory, &restore_settings, &mut state).map_err(|error| error.to_string())?;
         let executed = restored.recovered.executed;
         let seed = start.seed;
-        // A recording has no answers to inquiries, and the legacy replica in it has trusted its directory. So does an engine whose
-        // log is not empty.
+        // A recording has no answers to inquiries, and the legacy replica in it has trusted its directory. So
+        // does an engine whose log is not empty.
         let mut recovered = restored.recovered;
         recovered.logs.iter_mut().take(1).for_each(|log| log.len = log.len.max(1));
         let core = C::recover(settings(&start), recovered, seed, start.now);

@@ -1,7 +1,8 @@
 //! One vocabulary for comparing: what a decoded message says, and what each kind of golden file says of it.
 //!
-//! Numbers are numbers, ids and host names are texts, other bytes are hex. The golden files have three vocabularies;
-//! each is translated key by key, and a key that is not known is an error, so that nothing goes unchecked.
+//! Numbers are numbers, ids and host names are texts, other bytes are hex. The golden files have three
+//! vocabularies; each is translated key by key, and a key that is not known is an error, so that nothing goes
+//! unchecked.
 
 use std::net::Ipv4Addr;
 
@@ -149,8 +150,8 @@ pub(crate) fn say_members(set: &MemberSet) -> Value {
     nodes.collect()
 }
 
-/// The fields of a message vector, which are those its writer had: what the version does not carry is replaced with
-/// what its readers take instead [WIRE-111].
+/// The fields of a message vector, which are those its writer had: what the version does not carry is
+/// replaced with what its readers take instead [WIRE-111].
 pub(crate) fn of_vector(fields: &Value) -> Result<Said, Failed> {
     let version = ProtocolVersion::from_number(u16::try_from(number(&fields["version"])?)?)
         .ok_or("a version from 1 to 6")?;

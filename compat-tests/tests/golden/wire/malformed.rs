@@ -38,8 +38,8 @@ pub(crate) fn verdicts(dir: &Path) -> Result<(), Failed> {
     summary(done, &problems)
 }
 
-/// `bytes` with the length that we would write. Legacy readers look at the length of votes only, so that it may be
-/// anything in other messages.
+/// `bytes` with the length that we would write. Legacy readers look at the length of votes only, so that it
+/// may be anything in other messages.
 fn with_length_of(message: &Message, bytes: &Bytes) -> Result<Vec<u8>, Failed> {
     let mut bytes = bytes.to_vec();
     if !matches!(message, Message::Vote(_)) {

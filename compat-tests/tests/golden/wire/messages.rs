@@ -17,8 +17,8 @@ use serde_json::Value;
 use super::expect::{differences, list, members_of_vector, number, of_vector, say, say_members, text};
 use super::{json, listed, summary};
 
-/// Calls `check` for each vector of a kind; collects what it complains of. A message of type `None` (id 0) is one
-/// that no reader accepts.
+/// Calls `check` for each vector of a kind; collects what it complains of. A message of type `None` (id 0) is
+/// one that no reader accepts.
 fn for_each(
     dir: &Path,
     kind: &str,
@@ -63,8 +63,8 @@ fn compare(vector: &Value, bytes: &Bytes) -> Result<Vec<String>, Failed> {
     Ok(problems)
 }
 
-/// The complaint if we write other bytes for a message than those it came in: any for a vote; for other messages one
-/// that is no leftover behind an id, where we write zero [HARD-14].
+/// The complaint if we write other bytes for a message than those it came in: any for a vote; for other
+/// messages one that is no leftover behind an id, where we write zero [HARD-14].
 pub(crate) fn rewritten(message: &Message, bytes: &[u8]) -> Result<Option<String>, Failed> {
     let ours = message.encode().map_err(|error| error.to_string())?;
     let leftovers = if matches!(message, Message::Vote(_)) { Vec::new() } else { leftovers(message, bytes) };

@@ -21,11 +21,12 @@ pub(crate) const UNIT_TESTED: [&str; 10] = [
     "rsl-cli",
 ];
 
-/// Selects every test program. The slow ones have `test = false`, which keeps them out of a plain `cargo test`, and also out of
-/// `--tests` and `--all-targets`.
+/// Selects every test program. The slow ones have `test = false`, which keeps them out of a plain
+/// `cargo test`, and also out of `--tests` and `--all-targets`.
 const ALL_PROGRAMS: [&str; 4] = ["--lib", "--bins", "--test", "*"];
 
-/// The build of the simulator, its tests and the model checks, which take ten times as long without optimisation.
+/// The build of the simulator, its tests and the model checks, which take ten times as long without
+/// optimisation.
 pub(crate) const SIMULATOR: [&str; 4] = ["--profile", "checked", "--package", "rsl-sim"];
 
 /// `cargo test` for every program but those of [`simulator_tests`].

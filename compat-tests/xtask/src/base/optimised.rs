@@ -1,7 +1,7 @@
 //! The optimised build that the long steps share.
 //!
-//! Cargo picks the features of dependencies by the packages of a command, and by whether it builds tests or examples. Each
-//! other choice would compile most of the library again.
+//! Cargo picks the features of dependencies by the packages of a command, and by whether it builds tests or
+//! examples. Each other choice would compile most of the library again.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

@@ -21,8 +21,8 @@ pub(crate) const MINGW: Need = ("x86_64-w64-mingw32-g++-posix", "g++-mingw-w64-x
 pub(crate) const VALGRIND: Need = ("valgrind", "valgrind libc6-dbg");
 pub(crate) const CMAKE: [Need; 2] = [("cmake", "cmake"), ("make", "make")];
 
-/// Everything that a step or a test of `cargo xtask test` starts, except what every Debian has (`sh`, `bash`, `sed`, `ldd`,
-/// coreutils).
+/// Everything that a step or a test of `cargo xtask test` starts, except what every Debian has (`sh`, `bash`,
+/// `sed`, `ldd`, coreutils).
 const FOR_TESTS: &[Need] = &[
     ("cc", "gcc libc6-dev"),
     ("c++", "g++"),
@@ -43,8 +43,8 @@ const FOR_TESTS: &[Need] = &[
 
 static SDK: LazyLock<Result<Sdk>> = LazyLock::new(Sdk::get);
 
-/// Installs what `cargo xtask test` needs. Cargo checks Rust itself (`rust-version`). Before a run of all steps this includes
-/// the .NET SDK, so that no question waits in the middle of the run.
+/// Installs what `cargo xtask test` needs. Cargo checks Rust itself (`rust-version`). Before a run of all
+/// steps this includes the .NET SDK, so that no question waits in the middle of the run.
 pub(crate) fn for_tests(runs_all: bool) -> Result<()> {
     install(FOR_TESTS)?;
     if runs_all {
@@ -53,8 +53,8 @@ pub(crate) fn for_tests(runs_all: bool) -> Result<()> {
     rust_components()
 }
 
-/// Runs a step of `cargo xtask test` that needs the .NET SDK, which is installed for the first such step. Where none can be
-/// had the step is skipped, and the summary says what to install.
+/// Runs a step of `cargo xtask test` that needs the .NET SDK, which is installed for the first such step.
+/// Where none can be had the step is skipped, and the summary says what to install.
 pub(crate) fn with_dotnet(steps: &mut Steps, name: &str, step: impl FnOnce(&Sdk) -> Result<Outcome>) {
     if steps.includes(name) {
         match &*SDK {
@@ -97,7 +97,8 @@ fn install_with(needs: &[Need], path: &OsStr, is_allowed: fn(&str) -> bool) -> R
         );
         succeeds(command(&words, path).stdout(Stdio::null()))
     };
-    // One unreachable source fails the update, although the others may have the packages. The installation decides.
+    // One unreachable source fails the update, although the others may have the packages. The installation
+    // decides.
     apt_get("update");
     ensure!(
         apt_get(&format!("install -y --no-install-recommends {packages}")),
@@ -152,7 +153,8 @@ fn rust_components() -> Result<()> {
     Ok(())
 }
 
-/// The command `cargo NAME` of the crate `cargo-NAME`. If it is missing, this version is compiled and installed first.
+/// The command `cargo NAME` of the crate `cargo-NAME`. If it is missing, this version is compiled and
+/// installed first.
 pub(crate) fn cargo_tool(name: &str, version: &str) -> Result<Command> {
     let mut tool = cargo();
     tool.arg(name);
@@ -187,7 +189,8 @@ mod tests {
         let machine = tempfile::tempdir().unwrap();
         symlink("/usr/bin/env", machine.path().join("env")).unwrap();
         for (name, script) in [&[("there", "")], scripts].concat() {
-            // A child writes the file: one that this process has open for writing cannot be executed while another test forks.
+            // A child writes the file: one that this process has open for writing cannot be executed while
+            // another test forks.
             let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$2" && chmod +x "$2""#;
             let file = machine.path().join(name);
             assert!(succeeds(Command::new("sh").args(["-c", write, "sh", script]).arg(file)));

@@ -112,8 +112,8 @@ impl Steps {
         self.done.push(Step { name: name.to_owned(), ok, counts, took: start.elapsed() });
     }
 
-    /// Runs commands, a few at a time and each as a step, while `meanwhile` runs other steps. Their output follows in one piece
-    /// each. They should mostly wait, or be [`when_idle`].
+    /// Runs commands, a few at a time and each as a step, while `meanwhile` runs other steps. Their output
+    /// follows in one piece each. They should mostly wait, or be [`when_idle`].
     pub(crate) fn beside(
         &mut self,
         mut commands: Vec<(String, Command)>,
@@ -254,7 +254,8 @@ pub(crate) fn named(name: impl Into<String>, program: &Path, arguments: &str) ->
     (name.into(), command)
 }
 
-/// The same command with the lowest priority. It computes while other steps wait, and does not delay their timers.
+/// The same command with the lowest priority. It computes while other steps wait, and does not delay their
+/// timers.
 pub(crate) fn when_idle(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());

@@ -17,7 +17,8 @@ pub(crate) fn tool(name: &str) -> Command {
     command
 }
 
-/// A command of cargo with zig as the linker, for a target that Rust as it is installed here cannot build for.
+/// A command of cargo with zig as the linker, for a target that Rust as it is installed here cannot build
+/// for.
 pub(crate) fn cross_zigbuild(triple: &str, command_name: &str) -> Result<Command> {
     // The toolchain's environment is too small for an installation.
     native::run(&mut Command::new(root().join(SCRIPT)))?;

@@ -8,7 +8,8 @@
 //! - in a file below a `tests/` directory, a `fn` whose doc comment begins with `Trial:` (the functions that
 //!   libtest-mimic runs by name).
 //!
-//! A C# test function is a method below `csharp-bindings/Tests` with the attribute `[Test]`, on a line of its own.
+//! A C# test function is a method below `csharp-bindings/Tests` with the attribute `[Test]`, on a line of its
+//! own.
 //!
 //! The same ids in code that no test runs, or in a table beside a test, do not count.
 
@@ -88,7 +89,8 @@ fn in_file(source: &Source) -> Result<Vec<(usize, ClauseId)>> {
     Ok(cited.flat_map(|(index, line)| ids_in(line).into_iter().map(move |id| (index + 1, id))).collect())
 }
 
-/// Citations of one C# file. A method ends with a brace below the attribute's column; comments above it belong to it.
+/// Citations of one C# file. A method ends with a brace below the attribute's column; comments above it
+/// belong to it.
 fn in_csharp(source: &Source) -> Vec<(usize, ClauseId)> {
     if !source.path.starts_with("csharp-bindings/Tests/") {
         return Vec::new();
@@ -122,8 +124,8 @@ fn ids_in(line: &str) -> Vec<ClauseId> {
     ids
 }
 
-/// A test function: its lines (from 1, both ends included) from its first attribute to its last brace, and its name
-/// unless libtest-mimic runs it.
+/// A test function: its lines (from 1, both ends included) from its first attribute to its last brace, and
+/// its name unless libtest-mimic runs it.
 struct Found {
     first: usize,
     last: usize,

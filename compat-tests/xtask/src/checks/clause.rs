@@ -10,7 +10,8 @@ use crate::checks::spec::{ClauseId, definition, expand};
 /// Ids that an error proposes instead of an unknown one.
 const PROPOSALS: usize = 3;
 
-/// Prints the clauses with these ids. An id may stand in brackets, as in a comment, and may be a range: `PROTO-77..84`.
+/// Prints the clauses with these ids. An id may stand in brackets, as in a comment, and may be a range:
+/// `PROTO-77..84`.
 pub(crate) fn run(ids: &[String]) -> Result<bool> {
     let sources = files(&root().join("docs/spec"), &[".md"])?;
     print!("{}", texts(&sources, ids)?);
@@ -41,8 +42,8 @@ fn find<'a>(sources: &'a [Source], id: &ClauseId) -> Option<(&'a Source, usize)>
     })
 }
 
-/// The text of the clause that begins at this line: a table row with the titles of its columns, or everything up to the
-/// next clause or heading.
+/// The text of the clause that begins at this line: a table row with the titles of its columns, or everything
+/// up to the next clause or heading.
 fn clause(text: &str, start: usize) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let first = lines[start];

@@ -1,4 +1,5 @@
-//! `cargo xtask header`: generates the C headers, from `include/rsl_c.h` the declarations of the C# bindings, and `include/rsl_names.h`.
+//! `cargo xtask header`: generates the C headers, from `include/rsl_c.h` the declarations of the C# bindings,
+//! and `include/rsl_names.h`.
 
 use anyhow::{Context as _, Result};
 use compat_support::{c_header, csharp, header_names};

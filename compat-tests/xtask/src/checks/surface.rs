@@ -1,7 +1,8 @@
 //! A release must not share its version with one that has another public surface or other formats.
 //!
-//! `compat-tests/surface.txt` has the version and the checksum of the last release. While the workspace has that version, the checksum
-//! must stay. It covers declarations and bytes, so comments, bodies of functions and the order of items may change.
+//! `compat-tests/surface.txt` has the version and the checksum of the last release. While the workspace has
+//! that version, the checksum must stay. It covers declarations and bytes, so comments, bodies of functions
+//! and the order of items may change.
 
 use std::collections::BTreeSet;
 

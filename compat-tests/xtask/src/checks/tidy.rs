@@ -2,7 +2,8 @@
 //!
 //! 1. Line 1 of every Rust file says what the file is (`//! ...`).
 //! 2. A file over 600 lines says why in a comment that begins with `Long file:`; 1,000 lines are too many.
-//! 3. Modules use only what the layering of docs/internals/ARCHITECTURE.md allows. Test code is not bound by it.
+//! 3. Modules use only what the layering of docs/internals/ARCHITECTURE.md allows. Test code is not bound by
+//!    it.
 //! 4. No file names a directory of somebody's machine.
 //! 5. Relative links between documents lead somewhere.
 //! 6. The version changes when the public surface or a format does.
@@ -300,7 +301,8 @@ fn names(path: &str, never: &str) -> bool {
         || (path == never && (never.contains("::") || never.starts_with("crate")))
 }
 
-/// Turns leading `super`, `rsl_core` and `rsl_core_protocol` into `crate::...`; `core` and `alloc` name the same things as `std`.
+/// Turns leading `super`, `rsl_core` and `rsl_core_protocol` into `crate::...`; `core` and `alloc` name the
+/// same things as `std`.
 fn resolve(path: &str, file: &str) -> String {
     let mut segments: Vec<&str> = path.split("::").collect();
     let supers = segments.iter().take_while(|segment| **segment == "super").count();

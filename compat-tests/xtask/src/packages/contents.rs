@@ -15,8 +15,8 @@ use crate::base::sources::root;
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 const MAJOR: &str = env!("CARGO_PKG_VERSION_MAJOR");
 const MINOR: &str = env!("CARGO_PKG_VERSION_MINOR");
-/// What a program needs beside the static library (`rustc --print native-static-libs`; libc and libgcc_s come by
-/// themselves or with the threads).
+/// What a program needs beside the static library (`rustc --print native-static-libs`; libc and libgcc_s come
+/// by themselves or with the threads).
 const STATIC_LIBRARIES: [&str; 5] = ["gcc_s", "util", "rt", "dl", "m"];
 /// Where the templates of the packaging are.
 const TEMPLATES: &str = "rsl-ffi/packaging";
@@ -41,16 +41,16 @@ pub(crate) enum Content {
     Link(String),
 }
 
-/// The name that programs ask the loader for. It does not follow the version: it changes only when programs that were
-/// linked with an earlier library cannot use this one.
+/// The name that programs ask the loader for. It does not follow the version: it changes only when programs
+/// that were linked with an earlier library cannot use this one.
 pub(crate) fn soname() -> String {
     "librsl.so.0.1".to_owned()
 }
 
 /// Builds the library and `rsl` with the name of the installed library; gives the directory they are in.
 ///
-/// They have a target directory of their own: programs that were linked with the library of the normal one do not know
-/// that name. Paths of this machine do not get into them.
+/// They have a target directory of their own: programs that were linked with the library of the normal one do
+/// not know that name. Paths of this machine do not get into them.
 pub(crate) fn build() -> Result<PathBuf> {
     let target = native::target().join("package");
     // Cargo optimises a library at link time only if it is not also built for Rust programs.
@@ -63,7 +63,8 @@ pub(crate) fn build() -> Result<PathBuf> {
     Ok(target.join("release"))
 }
 
-/// The same for a check of the installation alone: from what the tests have built. The next build takes the name back.
+/// The same for a check of the installation alone: from what the tests have built. The next build takes the
+/// name back.
 pub(crate) fn build_quickly() -> Result<PathBuf> {
     run(cargo().args(["build", "--locked", "--lib", "--bins"]).args(native::AS_FOR_TESTS))?;
     Ok(native::target().join("debug"))
@@ -87,8 +88,8 @@ pub(crate) fn short_paths() -> Result<String> {
     Ok(format!("--remap-path-prefix={root}=rsl --remap-path-prefix={registry}=registry"))
 }
 
-/// All files of a package for Linux, in order; `built` holds what was built. Libraries go into `libraries`, one directory
-/// below the prefix.
+/// All files of a package for Linux, in order; `built` holds what was built. Libraries go into `libraries`,
+/// one directory below the prefix.
 pub(crate) fn entries(built: &Path, libraries: &str) -> Result<Vec<Entry>> {
     let (so, soname) = (format!("librsl.so.{VERSION}"), soname());
     let place = |name: &str| format!("{libraries}/{name}");
@@ -111,8 +112,8 @@ pub(crate) fn entries(built: &Path, libraries: &str) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// All files of a package for Windows, in order; `built` holds what `cargo xtask windows` built, or its like for ARM64,
-/// which has no static libraries.
+/// All files of a package for Windows, in order; `built` holds what `cargo xtask windows` built, or its like
+/// for ARM64, which has no static libraries.
 pub(crate) fn windows_entries(built: &Path, has_static: bool) -> Result<Vec<Entry>> {
     let libraries = compat_support::windows::STATIC_LIBRARIES.map(|library| library.trim_start_matches("-l"));
     let template = |path: &str, name| filled(path, name, "lib", "", &libraries);
@@ -151,7 +152,8 @@ fn common() -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// What a reader needs beside the headers, with the directories of the repository, so that links lead somewhere.
+/// What a reader needs beside the headers, with the directories of the repository, so that links lead
+/// somewhere.
 fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
     let mut entries = Vec::from(["LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(document));
@@ -188,8 +190,8 @@ fn directory(to: &str, from: &str, endings: &[&str]) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// A file made from a template: `@NAME@` is replaced. The libraries are in `place`; the static one needs `threads` and
-/// `libraries`.
+/// A file made from a template: `@NAME@` is replaced. The libraries are in `place`; the static one needs
+/// `threads` and `libraries`.
 fn filled(path: &str, name: &str, place: &str, threads: &str, libraries: &[&str]) -> Result<Entry> {
     let mut text = fs::read_to_string(root().join(TEMPLATES).join(name)).with_context(|| name.to_owned())?;
     let options: Vec<String> = libraries.iter().map(|library| format!("-l{library}")).collect();

@@ -1,4 +1,5 @@
-//! `cargo xtask crates`: packages the crates for a registry, publishes nothing, and uses them outside of the checkout.
+//! `cargo xtask crates`: packages the crates for a registry, publishes nothing, and uses them outside of the
+//! checkout.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +52,8 @@ pub(crate) fn add_steps(steps: &mut Steps) {
 }
 
 fn package() -> Result<Outcome> {
-    // Cargo takes a version for unchanging: in a directory that it knows, it would verify against the packages of an earlier run.
+    // Cargo takes a version for unchanging: in a directory that it knows, it would verify against the
+    // packages of an earlier run.
     let fresh = tempfile::tempdir()?;
     let mut command = cargo();
     command.args(["package", "--locked", "--allow-dirty"]).env("CARGO_BUILD_BUILD_DIR", fresh.path());
@@ -97,7 +99,8 @@ fn from_checkout() -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Cargo outside of the checkout. It shares our target directory, where the crates of others are compiled already.
+/// Cargo outside of the checkout. It shares our target directory, where the crates of others are compiled
+/// already.
 fn cargo_in(place: &Path) -> Command {
     let mut cargo = cargo();
     cargo.current_dir(place).env("CARGO_TARGET_DIR", native::target());
@@ -125,7 +128,8 @@ fn unpack(name: &str, place: &Path) -> Result<PathBuf> {
     Ok(place.join(name))
 }
 
-/// Completes a `cargo install` of the tool, and runs its demo. Optimising would take minutes and show nothing more.
+/// Completes a `cargo install` of the tool, and runs its demo. Optimising would take minutes and show nothing
+/// more.
 fn demo(mut install: Command, place: &Path) -> Result<Outcome> {
     native::run(install.args(["--debug", "--root"]).arg(place))?;
     steps::command(Command::new(place.join("bin/rsl")).arg("demo").current_dir(place))

@@ -31,7 +31,8 @@ fn directory() -> PathBuf {
     native::target().join("dist")
 }
 
-/// Builds the packages, those for Windows unless `linux_only`, and their checksums, and says what they are. True.
+/// Builds the packages, those for Windows unless `linux_only`, and their checksums, and says what they are.
+/// True.
 pub(crate) fn run(linux_only: bool) -> Result<bool> {
     let output = directory();
     if output.exists() {
@@ -79,8 +80,8 @@ fn archive(name: &str, entries: &[Entry], output: &Path) -> Result<()> {
     native::run(tar.arg("--directory").arg(stage.path()).arg(name))
 }
 
-/// The archive for Windows of what `cargo xtask windows` built, or its like for ARM64: the library in `bin`, where Windows
-/// looks for it, import libraries in `lib`.
+/// The archive for Windows of what `cargo xtask windows` built, or its like for ARM64: the library in `bin`,
+/// where Windows looks for it, import libraries in `lib`.
 pub(crate) fn windows_archive(processor: Processor, output: &Path) -> Result<PathBuf> {
     let (built, target) = match processor {
         Processor::X86 => (compat_support::windows::directory(), compat_support::windows::TARGET),

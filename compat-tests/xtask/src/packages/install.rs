@@ -1,4 +1,5 @@
-//! `cargo xtask install`: the library, headers and `rsl` below a prefix; and the check that programs can be built with them.
+//! `cargo xtask install`: the library, headers and `rsl` below a prefix; and the check that programs can be
+//! built with them.
 
 use std::fs;
 use std::path::Path;

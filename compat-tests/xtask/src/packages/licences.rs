@@ -54,7 +54,8 @@ struct Kind {
     kind: Option<String>,
 }
 
-/// The notice: a table of the crates that are linked into the packages for `target`, then every licence text once.
+/// The notice: a table of the crates that are linked into the packages for `target`, then every licence text
+/// once.
 ///
 /// # Errors
 /// When a crate names no licence or brings no text.

@@ -1,4 +1,5 @@
-//! `cargo xtask nuget`: makes the package of the managed bindings, looks into it, and uses it in small projects.
+//! `cargo xtask nuget`: makes the package of the managed bindings, looks into it, and uses it in small
+//! projects.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,8 @@ const ENTRIES: &[&str] = &[
     "LICENSE",
 ];
 
-/// Prints the name of the assembly and the checksum of "a": the assembly is found, and the native library by it.
+/// Prints the name of the assembly and the checksum of "a": the assembly is found, and the native library by
+/// it.
 const PROGRAM: &str = "using System;\n\
     static class Program { static void Main() { \
     Console.WriteLine(typeof(ManagedRSLib.ManagedRSLUtils).Assembly.FullName); \
@@ -66,8 +68,8 @@ REFERENCES
 const LINUX: &str = "linux-x64/native/librsl.so";
 const WINDOWS: &str = "win-x64/native/rsl.dll";
 
-/// Makes and checks the package; true when all is well. A native library that was not built is missing in it, and with
-/// `complete` a failure.
+/// Makes and checks the package; true when all is well. A native library that was not built is missing in it,
+/// and with `complete` a failure.
 pub(crate) fn run(complete: bool) -> Result<bool> {
     let sdk = Sdk::get()?;
     let (natives, feed) = (natives(complete)?, managed::output().join("package"));
@@ -78,7 +80,8 @@ pub(crate) fn run(complete: bool) -> Result<bool> {
     Ok(true)
 }
 
-/// The same checks of a package that has only this library for Linux, and is put where nobody takes it for a release.
+/// The same checks of a package that has only this library for Linux, and is put where nobody takes it for a
+/// release.
 pub(crate) fn rehearse(sdk: &Sdk, library: PathBuf) -> Result<()> {
     make_and_use(sdk, &[(LINUX, library)], &fresh("feed")?, false)
 }
@@ -119,8 +122,8 @@ fn natives(complete: bool) -> Result<Vec<(&'static str, PathBuf)>> {
     }
     let staged = fresh("native")?;
     for (place, library) in natives.iter_mut().filter(|(place, _)| place.starts_with("linux-")) {
-        // The installed library has its version in its name. Mono asks for the plain one, and takes a library that is
-        // loaded only if it is called so.
+        // The installed library has its version in its name. Mono asks for the plain one, and takes a library
+        // that is loaded only if it is called so.
         let renamed = staged.join(place.replace('/', "-"));
         fs::copy(&*library, &renamed)?;
         native::run(tool("patchelf").args(["--set-soname", "librsl.so"]).arg(&renamed))?;
@@ -210,7 +213,8 @@ fn check(package: &Path, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
     Ok(unpacked)
 }
 
-/// Compiles against the net40 assembly and runs beside the package's `runtimes`, as its targets file lays them out.
+/// Compiles against the net40 assembly and runs beside the package's `runtimes`, as its targets file lays
+/// them out.
 fn use_on_mono(unpacked: &Path) -> Result<()> {
     let place = fresh("framework")?;
     let native = place.join("runtimes/linux-x64/native");
@@ -249,15 +253,15 @@ fn sdk_command(sdk: &Sdk, verb: &str, project: &Path) -> Command {
     command
 }
 
-/// Builds a project that refers to the package and runs it, also on .NET Core 3.1; on that for Windows under Wine when the
-/// package has something for it. With `complete`, a missing .NET Core is a failure.
+/// Builds a project that refers to the package and runs it, also on .NET Core 3.1; on that for Windows under
+/// Wine when the package has something for it. With `complete`, a missing .NET Core is a failure.
 fn use_with_sdk(sdk: &Sdk, place: &Path, name: &str, complete: bool, with_windows: bool) -> Result<()> {
     native::run(sdk_command(sdk, "build", place).args(["-o", "out"]))?;
     let program = place.join("out/Program.dll");
     answers(sdk.dotnet().arg(&program), name)?;
 
-    // The SDK has no reference assemblies of .NET Core 3.1. The files of the package stay as the build has laid them out,
-    // and only the program is compiled again, for .NET Standard.
+    // The SDK has no reference assemblies of .NET Core 3.1. The files of the package stay as the build has
+    // laid them out, and only the program is compiled again, for .NET Standard.
     let mut compiler = sdk.compiler();
     compiler.current_dir(place).args(["-r:out/ManagedRSLib.dll", "-out:out/Program.dll", "Program.cs"]);
     native::run(&mut compiler)?;
@@ -270,7 +274,8 @@ fn use_with_sdk(sdk: &Sdk, place: &Path, name: &str, complete: bool, with_window
         if is_wanted && dotnet.is_file() {
             answers(command.arg(&program), name)?;
             if *dotnet == windows {
-                // A project may still copy the legacy library. Any DLL without our functions stands in for it.
+                // A project may still copy the legacy library. Any DLL without our functions stands in for
+                // it.
                 let mut compiler = Command::new("x86_64-w64-mingw32-gcc-posix");
                 native::run(compiler.current_dir(place).args([
                     "-shared",
@@ -289,7 +294,8 @@ fn use_with_sdk(sdk: &Sdk, place: &Path, name: &str, complete: bool, with_window
     Ok(())
 }
 
-/// Publishes a project for a platform that the package has, for those that it lacks, and with a library of the user.
+/// Publishes a project for a platform that the package has, for those that it lacks, and with a library of
+/// the user.
 fn publish(sdk: &Sdk, place: &Path, packaged: &Path) -> Result<()> {
     let publishing = |platform: &str, library: &str| {
         let mut command = sdk_command(sdk, "publish", place);

@@ -1,4 +1,5 @@
-//! The package `Rsl.Replicated`: makes it, and builds and runs its samples and tests from it, outside the checkout.
+//! The package `Rsl.Replicated`: makes it, and builds and runs its samples and tests from it, outside the
+//! checkout.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,8 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     });
 }
 
-/// Makes the package in the directory `feed`, and tests it. `natives` are the libraries, each after its place below `runtimes`.
+/// Makes the package in the directory `feed`, and tests it. `natives` are the libraries, each after its place
+/// below `runtimes`.
 pub(crate) fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<Outcome> {
     pack(sdk, natives, feed)?;
     let user = User::new(sdk, feed)?;
@@ -110,7 +112,8 @@ impl<'a> User<'a> {
 
     fn dotnet(&self) -> Command {
         let mut dotnet = self.sdk.dotnet();
-        // The shared cache may have an older package of this version, and cargo names directories with another librsl.so.
+        // The shared cache may have an older package of this version, and cargo names directories with
+        // another librsl.so.
         dotnet.env("NUGET_PACKAGES", self.path("packages")).env_remove("LD_LIBRARY_PATH");
         dotnet.env("TMPDIR", self.path("tmp")).current_dir(self.home.path());
         dotnet

@@ -37,8 +37,8 @@ impl Kind {
         }
     }
 
-    /// What glibc is called, and what tells the loader about libraries that came or went. Packages of programs name the
-    /// library itself as what they need of rpm.
+    /// What glibc is called, and what tells the loader about libraries that came or went. Packages of
+    /// programs name the library itself as what they need of rpm.
     fn particulars(self) -> String {
         match self {
             Kind::Deb => "depends: ['libc6 (>= 2.28)']\n\

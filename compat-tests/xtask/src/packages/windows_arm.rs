@@ -29,7 +29,8 @@ pub(crate) fn build() -> Result<()> {
         Ok(())
     };
     build("zigbuild", &["rsl-cli", "--bins"], &[])?;
-    // cargo-zigbuild keeps Rust's list of exports from zig, which then exports everything: it gets that of the other DLL.
+    // cargo-zigbuild keeps Rust's list of exports from zig, which then exports everything: it gets that of
+    // the other DLL.
     let mut exports = OsString::from("-Clink-arg=");
     exports.push(built("rsl.def")?);
     build("rustc", &["rsl-ffi", "--lib", "--crate-type", "cdylib"], &["--".into(), exports])?;

@@ -18,7 +18,8 @@ pub(crate) fn cross_cargo(command: &str) -> Command {
 /// Builds `rsl.dll`, its import libraries, the static library, `rsl.exe`, the C++ host and the samples.
 pub(crate) fn build() -> Result<()> {
     let mut cargo = cross_cargo("build");
-    // No directories of this machine, and no debug information that only gdb reads; names for backtraces stay.
+    // No directories of this machine, and no debug information that only gdb reads; names for backtraces
+    // stay.
     cargo.env("RUSTFLAGS", format!("{} -Cdebuginfo=0 -Cstrip=debuginfo", contents::short_paths()?));
     let built = cargo.args(["--release", "--package", "rsl-ffi", "--package", "rsl-cli"]).status()?;
     ensure!(built.success(), "the library does not build for Windows");

@@ -9,11 +9,11 @@ use compat_support::windows::{STATIC_MSVC, cross, cross_target, exports_and_impo
 
 use crate::packages::contents;
 
-/// Writes `rsl.def`, from which any toolchain makes its import library, and `rsl.lib`, the one of Microsoft's linker, for
-/// the `rsl.dll` there. `machine` is its processor in that linker's words.
+/// Writes `rsl.def`, from which any toolchain makes its import library, and `rsl.lib`, the one of Microsoft's
+/// linker, for the `rsl.dll` there. `machine` is its processor in that linker's words.
 ///
-/// llvm-lib writes the short form that Microsoft's own tool writes. That of binutils is spread over sections that
-/// `/OPT:REF` may take apart.
+/// llvm-lib writes the short form that Microsoft's own tool writes. That of binutils is spread over sections
+/// that `/OPT:REF` may take apart.
 pub(crate) fn import_library(directory: &Path, machine: &str) -> Result<()> {
     let (exports, _) = exports_and_imports(&directory.join("rsl.dll"))?;
     let text = format!("LIBRARY rsl.dll\nEXPORTS\n    {}\n", exports.join("\n    "));

@@ -1,5 +1,5 @@
-//! The archive for Windows as who gets it uses it: unpacked elsewhere, the samples built from it with CMake and mingw,
-//! with the DLL and with the static library, and run under Wine.
+//! The archive for Windows as who gets it uses it: unpacked elsewhere, the samples built from it with CMake
+//! and mingw, with the DLL and with the static library, and run under Wine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use crate::packages::install::{cmake, try_samples};
 use crate::packages::linux::Processor;
 use crate::packages::{dist, install};
 
-/// How CMake is told to build for Windows. The programs hold mingw's own libraries, so that they need no DLL of it.
+/// How CMake is told to build for Windows. The programs hold mingw's own libraries, so that they need no DLL
+/// of it.
 const MINGW: [&str; 4] = [
     "-DCMAKE_SYSTEM_NAME=Windows",
     "-DCMAKE_C_COMPILER=x86_64-w64-mingw32-gcc-posix",

@@ -19,7 +19,8 @@ pub(crate) fn run() -> Result<bool> {
 /// Runs the steps, for `cargo xtask nightly` too.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: library and tools", || {
-        // With an example, dependencies have the same features as for the tests, so both steps share one build.
+        // With an example, dependencies have the same features as for the tests, so both steps share one
+        // build.
         steps::command(for_products("build").args(["--lib", "--bins", "--example", "counter"]))
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);

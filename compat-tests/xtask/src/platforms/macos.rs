@@ -40,7 +40,8 @@ fn check() -> Result<Outcome> {
     steps::command(&mut cargo)
 }
 
-/// Whether this compiler has the standard library of the target. It names the directory also when that is missing.
+/// Whether this compiler has the standard library of the target. It names the directory also when that is
+/// missing.
 fn knows_target(rustc: &Path) -> bool {
     let said = Command::new(rustc).args(["--print", "target-libdir", "--target", TARGET]).output();
     said.is_ok_and(|said| Path::new(String::from_utf8_lossy(&said.stdout).trim()).is_dir())

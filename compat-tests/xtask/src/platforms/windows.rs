@@ -1,5 +1,5 @@
-//! `cargo xtask windows`: the library, its tools and programs for Windows x86_64 under `target/windows/`, and their tests
-//! under Wine.
+//! `cargo xtask windows`: the library, its tools and programs for Windows x86_64 under `target/windows/`, and
+//! their tests under Wine.
 
 use anyhow::Result;
 use compat_support::golden;
@@ -10,7 +10,8 @@ use crate::packages::windows_build::{build, cross_cargo};
 use crate::packages::{windows_arm, windows_package};
 use crate::platforms::windows_headers;
 
-/// Builds everything, and with `test` tests it; only the steps with one of `only` in their name. True when all went well.
+/// Builds everything, and with `test` tests it; only the steps with one of `only` in their name. True when
+/// all went well.
 pub(crate) fn run(test: bool, only: Vec<String>) -> Result<bool> {
     let mut steps = Steps::only(only);
     add_steps(&mut steps, test);

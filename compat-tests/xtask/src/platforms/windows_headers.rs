@@ -1,5 +1,5 @@
-//! The C++ headers for Windows: what services are written like compiles with mingw, and in clang's way of being Microsoft's
-//! compiler, with the options that change how a program's own code is compiled.
+//! The C++ headers for Windows: what services are written like compiles with mingw, and in clang's way of
+//! being Microsoft's compiler, with the options that change how a program's own code is compiled.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! `cargo xtask coverage`: which lines of the deterministic core the simulator runs.
 //!
-//! The simulator is built with `-C instrument-coverage`; every profile runs as in the other checks, but with fewer seeds. Only lines that the
-//! compiler has made code of count; unit tests are not part of that program. A covered line was run, not checked.
+//! The simulator is built with `-C instrument-coverage`; every profile runs as in the other checks, but with
+//! fewer seeds. Only lines that the compiler has made code of count; unit tests are not part of that program.
+//! A covered line was run, not checked.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -83,7 +84,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     print(&lines, args.missed)
 }
 
-/// The name of this platform, and the folder with the LLVM tools: the toolchain's own, or Debian's of the same major version.
+/// The name of this platform, and the folder with the LLVM tools: the toolchain's own, or Debian's of the
+/// same major version.
 fn toolchain() -> Result<(String, PathBuf)> {
     let rustc = |what: &[&str]| -> Result<String> {
         let output = Command::new("rustc").args(what).current_dir(root()).output().context("rustc")?;

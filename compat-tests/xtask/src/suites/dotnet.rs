@@ -1,4 +1,5 @@
-//! `cargo xtask dotnet`: builds the managed bindings, their host and samples, and tests them on every runtime that is here.
+//! `cargo xtask dotnet`: builds the managed bindings, their host and samples, and tests them on every runtime
+//! that is here.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,8 +22,8 @@ pub(crate) struct Args {
     /// Build only.
     #[arg(long)]
     build: bool,
-    /// The host contract and mixed sets with the host on every runtime, scenarios too; a runtime that is missing is a
-    /// failure.
+    /// The host contract and mixed sets with the host on every runtime, scenarios too; a runtime that is
+    /// missing is a failure.
     #[arg(long, conflicts_with = "build")]
     thorough: bool,
 }

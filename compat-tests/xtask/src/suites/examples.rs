@@ -1,7 +1,7 @@
 //! Formats, lints and tests the examples that are projects of their own.
 //!
-//! Cargo picks the features of dependencies for each workspace, so each project would compile the library again. Copies of them in
-//! one workspace share it.
+//! Cargo picks the features of dependencies for each workspace, so each project would compile the library
+//! again. Copies of them in one workspace share it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +15,8 @@ use toml::{Table, Value, toml};
 use crate::base::sources::{Source, files, root};
 use crate::base::steps::{self, Outcome};
 
-/// Writes the workspace, and gives the command that compiles it. Clippy is the compiler of the examples themselves, because
-/// `cargo clippy` would check all their dependencies a second time.
+/// Writes the workspace, and gives the command that compiles it. Clippy is the compiler of the examples
+/// themselves, because `cargo clippy` would check all their dependencies a second time.
 pub(crate) fn build() -> Result<Command> {
     let sources = files(&directory(), &[""])?;
     write_workspace(&target().join("workspace"), &projects(&sources), &sources)?;

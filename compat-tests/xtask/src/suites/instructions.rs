@@ -1,9 +1,9 @@
 //! `cargo xtask instructions`: what a request costs in instructions, beside what it cost before.
 //!
-//! Valgrind counts the instructions of `rsl-core/examples/hot_path.rs`: three replicas in memory, engine, codecs, packets and
-//! log writer. Counts are repeatable where times are not. Two runs of different length are subtracted, so start and
-//! election do not count. Nothing fails here but a missing tool: whoever changes the hot path looks at the change and
-//! records the new figures with `--record`.
+//! Valgrind counts the instructions of `rsl-core/examples/hot_path.rs`: three replicas in memory, engine,
+//! codecs, packets and log writer. Counts are repeatable where times are not. Two runs of different length
+//! are subtracted, so start and election do not count. Nothing fails here but a missing tool: whoever changes
+//! the hot path looks at the change and records the new figures with `--record`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

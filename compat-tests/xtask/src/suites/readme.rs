@@ -1,7 +1,7 @@
 //! `cargo xtask readme`: types the blocks of docs/FFI.md that bring a service up, and sees it work.
 //!
-//! Everything is done where the page says, at the top of the repository, and removed afterwards. Only the commands that
-//! install packages are left out: a new machine is needed to see those work.
+//! Everything is done where the page says, at the top of the repository, and removed afterwards. Only the
+//! commands that install packages are left out: a new machine is needed to see those work.
 
 use std::fs;
 use std::process::Command;
@@ -113,8 +113,8 @@ fn shell(script: &str) -> Command {
     command
 }
 
-/// The commands of the first block below a heading: comments removed, continued lines joined. Without a block of commands
-/// before the code of the service: the first command in the text, in backquotes.
+/// The commands of the first block below a heading: comments removed, continued lines joined. Without a block
+/// of commands before the code of the service: the first command in the text, in backquotes.
 fn commands(readme: &str, heading: &str) -> Option<Vec<String>> {
     let section = readme.split_once(&format!("{heading}\n"))?.1;
     let section = section.split_once("\n## ").map_or(section, |(section, _)| section);

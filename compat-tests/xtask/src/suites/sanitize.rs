@@ -1,7 +1,7 @@
 //! `cargo xtask sanitize`: the C and C++ tests under sanitizers and Valgrind, and the models of loom.
 //!
-//! Helgrind is not among the tools: it knows the locks of pthread only, and takes every datum behind a lock or an atomic of Rust
-//! for a race.
+//! Helgrind is not among the tools: it knows the locks of pthread only, and takes every datum behind a lock
+//! or an atomic of Rust for a race.
 
 use std::process::Command;
 
@@ -12,9 +12,11 @@ use crate::base::cargo::{cargo, own_tests};
 use crate::base::prerequisites;
 use crate::base::steps::{self, Steps};
 
-/// Instruments what the C and C++ compiler sees; the allocator is watched for the whole process, the library included.
+/// Instruments what the C and C++ compiler sees; the allocator is watched for the whole process, the library
+/// included.
 const SANITIZERS: &str = "-fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer";
-/// Every access of the process. Only what nobody can reach any more is a leak: a process may end while others run.
+/// Every access of the process. Only what nobody can reach any more is a leak: a process may end while others
+/// run.
 const MEMCHECK: &str = "valgrind --quiet --error-exitcode=98 --leak-check=full --errors-for-leak-kinds=definite \
                         --show-leak-kinds=definite";
 /// How many preemptions of a schedule loom explores.

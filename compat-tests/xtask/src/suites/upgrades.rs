@@ -10,8 +10,8 @@ use crate::base::steps::{self, Steps};
 
 const TLS: &str = "--tls";
 
-/// What every change must pass: the usual course to the C++ host with TLS, swaps by kill to the C# host, and a network that
-/// fails during an upgrade to the Rust host.
+/// What every change must pass: the usual course to the C++ host with TLS, swaps by kill to the C# host, and
+/// a network that fails during an upgrade to the Rust host.
 const USUAL: [(&str, &str, &str); 3] =
     [("classic-3", "cpp", TLS), ("crash-swap", "csharp", ""), ("partitioned-primary", "rust", "")];
 

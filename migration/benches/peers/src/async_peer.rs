@@ -64,7 +64,8 @@ fn tls(dir: &Path) -> Result<Tls, Box<dyn Error>> {
     Ok(tls)
 }
 
-/// Starts member `id` of so many sets, with the defaults of new services. One that is not among the first members waits to be added.
+/// Starts member `id` of so many sets, with the defaults of new services. One that is not among the first
+/// members waits to be added.
 pub async fn start(
     who: Library,
     id: u64,
@@ -130,8 +131,8 @@ impl Caller for Client {
     }
 }
 
-/// Runs a node without clients until its standard input is closed. For each line there it writes once, and prints the time of the
-/// answer in microseconds since 1970.
+/// Runs a node without clients until its standard input is closed. For each line there it writes once, and
+/// prints the time of the answer in microseconds since 1970.
 pub fn run(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn Error>> {
     let runtime = runtime(1)?;
     let counters = runtime.block_on(start(who, id, sets, dir))?;

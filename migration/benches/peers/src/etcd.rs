@@ -13,7 +13,8 @@ use crate::pauses::{Failure, LONGEST, SETTLE};
 
 pub const CLIENTS: u16 = 23_300;
 const PEERS: u16 = 23_301;
-/// etcd loses a write that it has forwarded to a failed leader, and says so only after seconds. So the client tries anew this often.
+/// etcd loses a write that it has forwarded to a failed leader, and says so only after seconds. So the client
+/// tries anew this often.
 const ATTEMPT: Duration = Duration::from_millis(20);
 
 fn post(id: u64, path: &str, body: &str, timeout: Duration) -> io::Result<String> {

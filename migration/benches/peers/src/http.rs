@@ -1,4 +1,5 @@
-//! The example http-store and etcd under one load generator: connections of HTTP/1.1 that each write a key of their own at the leader.
+//! The example http-store and etcd under one load generator: connections of HTTP/1.1 that each write a key of
+//! their own at the leader.
 
 use std::error::Error;
 use std::io;

@@ -73,7 +73,8 @@ struct Args {
     /// Requests per second of an open loop. Latencies count from the time at which a request was due.
     #[arg(long, value_delimiter = ',')]
     rate: Vec<u32>,
-    /// Delay everything between the nodes by this many milliseconds in each direction. Not for openraft and `Replicated`.
+    /// Delay everything between the nodes by this many milliseconds in each direction. Not for openraft and
+    /// `Replicated`.
     #[arg(long, default_value_t = 0)]
     delay_ms: u64,
     /// Bytes of a request.
@@ -82,7 +83,8 @@ struct Args {
     /// Seconds per measurement.
     #[arg(long, default_value = "3", value_parser = seconds)]
     seconds: Duration,
-    /// Rounds. Each one measures all loads and libraries once, so that a slow minute of the machine hits all alike.
+    /// Rounds. Each one measures all loads and libraries once, so that a slow minute of the machine hits all
+    /// alike.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// The summary adds rounds to a row until its ratio is known within 10 %, up to this many.

@@ -39,7 +39,8 @@ type Raft = openraft::Raft<Types, Counter>;
 async fn start(id: u64, dir: &Path) -> Result<(Raft, Arc<AtomicU64>), Box<dyn Error>> {
     let config = Config {
         snapshot_policy: SnapshotPolicy::Never,
-        // The first node stays the leader. The interval is also the timeout of its calls, which a long queue must not exceed.
+        // The first node stays the leader. The interval is also the timeout of its calls, which a long queue
+        // must not exceed.
         enable_elect: false,
         heartbeat_interval: 1000,
         election_timeout_min: 2000,

@@ -1,4 +1,5 @@
-//! How long clients wait when the leader fails or changes. They are in the process of the first node, which always survives.
+//! How long clients wait when the leader fails or changes. They are in the process of the first node, which
+//! always survives.
 
 use std::error::Error;
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -4,7 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use crate::summary::number;
 
-/// Student's t for a two-sided confidence of 95 %, from one degree of freedom on. The last stands for all further ones.
+/// Student's t for a two-sided confidence of 95 %, from one degree of freedom on. The last stands for all
+/// further ones.
 const STUDENT: [f64; 14] =
     [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2.20, 2.18, 2.16, 2.14];
 

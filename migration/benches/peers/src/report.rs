@@ -18,7 +18,8 @@ impl Row {
     }
 }
 
-/// The lowest, median and highest value. NaN stands for a round that has failed, and is the result if all have.
+/// The lowest, median and highest value. NaN stands for a round that has failed, and is the result if all
+/// have.
 pub fn range(values: impl Iterator<Item = f64>) -> [f64; 3] {
     let mut values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
     values.sort_by(f64::total_cmp);

@@ -1,4 +1,5 @@
-//! Times, addresses and ids on the command line. The library has the forms; this adds what only commands take.
+//! Times, addresses and ids on the command line. The library has the forms; this adds what only commands
+//! take.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::ops::RangeInclusive;
@@ -10,7 +11,8 @@ use rsl_core::types::{MemberId, Node};
 use super::{explain, explained, unquoted};
 use crate::common::output;
 
-/// Reads a time with a unit. A bare number has the unit that the option has always had, of which a second has `per_second`.
+/// Reads a time with a unit. A bare number has the unit that the option has always had, of which a second has
+/// `per_second`.
 fn time(text: &str, per_second: f64, allowed: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let text = unquoted(text);
     let time = match text.parse::<f64>() {

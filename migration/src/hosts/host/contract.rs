@@ -28,7 +28,8 @@ const CONTRACT: [&str; 21] = [
     "ssl-validate-ca",
 ];
 
-/// The options that change the test service and not the library. The legacy model runs the same service as `rsl replica`.
+/// The options that change the test service and not the library. The legacy model runs the same service as
+/// `rsl replica`.
 const SERVICE: [&str; 2] = ["load-null-false", "short-hash"];
 
 /// The options that a host knows.
@@ -56,8 +57,8 @@ impl Dialect {
         }
     }
 
-    /// `arguments` without the options of `rsl replica` that such a host does not know, and without their values. Options that
-    /// `rsl replica` does not know stay: they are meant for the other host.
+    /// `arguments` without the options of `rsl replica` that such a host does not know, and without their
+    /// values. Options that `rsl replica` does not know stay: they are meant for the other host.
     pub(super) fn select(self, arguments: &[String]) -> Vec<&String> {
         if self == Dialect::Any {
             return arguments.iter().collect();

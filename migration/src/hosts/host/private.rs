@@ -1,4 +1,5 @@
-//! The fields of `status` that legacy keeps private. A host over its public API cannot report them, so they are optional.
+//! The fields of `status` that legacy keeps private. A host over its public API cannot report them, so they
+//! are optional.
 
 use std::path::Path;
 
@@ -29,7 +30,8 @@ pub fn ballot(status: &Value) -> Option<u64> {
     status["maxBallot"][0].as_u64().filter(|number| *number > 0)
 }
 
-/// An optional field, if the host reports it. A host without a ballot may also give 0 or an empty list for what it does not know.
+/// An optional field, if the host reports it. A host without a ballot may also give 0 or an empty list for
+/// what it does not know.
 pub fn field<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     let value = &status[name];
     let is_blank = *value == 0 || value[0] == 0 || value.as_array().is_some_and(Vec::is_empty);
@@ -60,8 +62,9 @@ pub fn oldest_log(status: &Value, dir: &Path) -> Option<u64> {
     }
 }
 
-/// Picks the recovered primary among hosts with these statuses. A deposed primary may still claim the role, so the highest ballot
-/// wins. If a ballot is missing, the highest chosen decree wins, because a deposed primary chooses no more.
+/// Picks the recovered primary among hosts with these statuses. A deposed primary may still claim the role,
+/// so the highest ballot wins. If a ballot is missing, the highest chosen decree wins, because a deposed
+/// primary chooses no more.
 pub fn newest_primary<T>(hosts: impl IntoIterator<Item = (Value, T)>) -> Option<T> {
     let claims: Vec<(Value, T)> = hosts.into_iter().filter(|(status, _)| office(status).is_some()).collect();
     let lacks_ballot = claims.iter().any(|(status, _)| ballot(status).is_none());

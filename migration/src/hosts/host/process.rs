@@ -94,7 +94,8 @@ struct OutputState {
 
 /// The number of lines of each stream that are kept for error messages.
 const KEPT_LINES: usize = 100;
-/// How long the last lines of a process that has ended are waited for. A child of the host may keep the pipes open.
+/// How long the last lines of a process that has ended are waited for. A child of the host may keep the pipes
+/// open.
 const LAST_LINES: Duration = Duration::from_millis(200);
 
 impl Host {

@@ -86,8 +86,8 @@ impl Template {
         Self { dialect: Dialect::Model, ..Self::ours(rsl, &["legacy-model"]) }
     }
 
-    /// Marks the program as a host over the legacy library. Of the [extra arguments](super::HostSettings::extra) it gets none
-    /// that only the hosts of this project know.
+    /// Marks the program as a host over the legacy library. Of the [extra
+    /// arguments](super::HostSettings::extra) it gets none that only the hosts of this project know.
     #[must_use]
     pub fn of_old_host(self) -> Self {
         Self { dialect: Dialect::Old, ..self }

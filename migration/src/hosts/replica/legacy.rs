@@ -38,7 +38,8 @@ impl Consensus for MortalModel {
         if let Some((_, why)) = &self.death {
             die(why);
         }
-        // This is all that a paused replica gets. When a timer is due, the driver adds the state of the links.
+        // This is all that a paused replica gets. When a timer is due, the driver adds the state of the
+        // links.
         let is_query = |input: &Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
         if !inputs.is_empty() && inputs.iter().all(is_query) {
             self.model.take_aside(now, inputs, effects);

@@ -1,4 +1,5 @@
-//! `rsl replica` and `rsl legacy-model`: one replica with the state machine of the host contract, driven over a control port.
+//! `rsl replica` and `rsl legacy-model`: one replica with the state machine of the host contract, driven over
+//! a control port.
 //!
 //! | file | duty |
 //! |---|---|
@@ -52,8 +53,9 @@ const TLS_FAILED: u8 = 6;
 /// How long a signal waits for the start to complete.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Run one replica of a test service that follows the host contract. It prints READY after its start and accepts
-/// commands on the control port. Exit code 0 means that it must be started again with the same arguments.
+/// Run one replica of a test service that follows the host contract. It prints READY after its start and
+/// accepts commands on the control port. Exit code 0 means that it must be started again with the same
+/// arguments.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     // First, because the fields after it take their values out of the matches.
@@ -101,10 +103,12 @@ pub struct Args {
     /// Use the configuration defaults of the library instead of those for tests.
     #[arg(long)]
     original_defaults: bool,
-    /// Use the defaults of new services where they differ from those of ported ones. Only for sets without legacy members.
+    /// Use the defaults of new services where they differ from those of ported ones. Only for sets without
+    /// legacy members.
     #[arg(long)]
     new_service: bool,
-    /// For measurements: only the first 64 bytes of a request change the state. Give it to all members or to none.
+    /// For measurements: only the first 64 bytes of a request change the state. Give it to all members or to
+    /// none.
     #[arg(long)]
     short_hash: bool,
     /// The primary cookie, in hexadecimal.
@@ -141,7 +145,8 @@ impl Args {
     }
 
     /// Like `run`, but with the legacy model as the consensus core. Use it for rehearsals and
-    /// comparisons, never for a service. Like the old host, it refuses the options that the legacy library has nothing for.
+    /// comparisons, never for a service. Like the old host, it refuses the options that the legacy library
+    /// has nothing for.
     pub fn run_legacy_model(self) -> ExitCode {
         if let Some(option) = self.given.0.iter().find(|option| !Dialect::Model.knows(option)) {
             output::print_error(format_args!(
@@ -155,8 +160,9 @@ impl Args {
         self.run_core("rsl legacy-model", legacy::start)
     }
 
-    /// Drops the spaces around the id, as a list of members does. They stay if `--id` and `--self` have the same ones, because an
-    /// existing directory and its set know the member by that spelling. The library warns about such an id.
+    /// Drops the spaces around the id, as a list of members does. They stay if `--id` and `--self` have the
+    /// same ones, because an existing directory and its set know the member by that spelling. The library
+    /// warns about such an id.
     fn trim_id(&mut self) {
         if self.own.as_ref().is_some_and(|own| own.id == self.id) {
             return;
@@ -336,8 +342,9 @@ impl Args {
     }
 }
 
-/// Makes SIGINT and SIGTERM unload the replica that is sent to the result. A start cannot be cancelled, and may wait for
-/// minutes for a port. So if it does not complete soon, the process ends without it: there are no requests to abort yet.
+/// Makes SIGINT and SIGTERM unload the replica that is sent to the result. A start cannot be cancelled, and
+/// may wait for minutes for a port. So if it does not complete soon, the process ends without it: there are
+/// no requests to abort yet.
 fn unload_on_signal() -> Result<Sender<Replica>, String> {
     let (sender, started) = mpsc::channel::<Replica>();
     signals::on_stop(move || match started.recv_timeout(START_TIMEOUT) {

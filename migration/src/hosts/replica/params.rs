@@ -1,4 +1,5 @@
-//! A flag for each setting, from the table of the library. The legacy names lack their `m_`, as in the host contract.
+//! A flag for each setting, from the table of the library. The legacy names lack their `m_`, as in the host
+//! contract.
 
 use std::ffi::OsString;
 
@@ -41,13 +42,14 @@ impl SettingArgs {
     }
 }
 
-/// The settings for TLS have their flags in [`TlsArgs`](crate::common::tls::TlsArgs), which all commands share. A host runs no
-/// `Replicated`.
+/// The settings for TLS have their flags in [`TlsArgs`](crate::common::tls::TlsArgs), which all commands
+/// share. A host runs no `Replicated`.
 fn with_flags() -> impl Iterator<Item = &'static Setting> {
     ALL.iter().filter(|setting| !setting.is_for_tls() && setting.group != Group::Replicated)
 }
 
-/// The flag of a setting, and that of its other name. They are separate because the other name may imply a unit.
+/// The flag of a setting, and that of its other name. They are separate because the other name may imply a
+/// unit.
 fn flags(setting: &Setting) -> (String, Option<String>) {
     (setting.name.replace('_', "-"), setting.other_name.map(|name| name.trim_start_matches("m_").to_owned()))
 }

@@ -165,7 +165,8 @@ impl Set {
     /// Waits until one host is the recovered primary and all other running hosts follow it, so that
     /// none is about to depose it. Returns its index.
     pub(crate) fn wait_primary(&mut self) -> Result<usize, Failure> {
-        // A member that has just started can look like a follower while its election timer is due [PROTO-117].
+        // A member that has just started can look like a follower while its election timer is
+        // due [PROTO-117].
         const IN_A_ROW: u32 = 15;
         let (mut last, mut rounds) = (None, 0);
         let deadline = Instant::now() + LATER;

@@ -27,13 +27,14 @@ use crate::hosts::host::Template;
 
 /// Check that a program follows the replica host contract.
 ///
-/// Starts the host many times on loopback, one to three hosts at a time, and checks options, exit codes, control
-/// commands, logs and checkpoints. A command that the host answers with {"error":"not supported yet"} counts as
-/// skipped. Fields that legacy keeps private are optional, and the report names the checks that need them. Exit code 0 if no case failed.
+/// Starts the host many times on loopback, one to three hosts at a time, and checks options, exit codes,
+/// control commands, logs and checkpoints. A command that the host answers with {"error":"not supported yet"}
+/// counts as skipped. Fields that legacy keeps private are optional, and the report names the checks that
+/// need them. Exit code 0 if no case failed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The command that starts the host: a program and arguments with {id} {dir} {version} {members} {self} {control}
-    /// {events} {execlog}. Without it: `rsl replica` of this binary.
+    /// The command that starts the host: a program and arguments with {id} {dir} {version} {members} {self}
+    /// {control} {events} {execlog}. Without it: `rsl replica` of this binary.
     #[arg(long, value_name = "COMMAND")]
     host: Option<String>,
     /// Check `rsl legacy-model` of this binary.

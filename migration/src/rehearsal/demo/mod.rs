@@ -20,7 +20,8 @@ use run::Plan;
 pub(crate) const NO_EXEC_LOG: &str =
     "placeholder {execlog} is missing: the verdict compares what the replicas have executed";
 
-/// The runs of a demo without options: the name of the directory, the options of the replicas, and the heading.
+/// The runs of a demo without options: the name of the directory, the options of the replicas, and the
+/// heading.
 const KINDS: [(&str, &[&str], &str); 2] = [
     (
         "new",
@@ -36,12 +37,13 @@ const KINDS: [(&str, &[&str], &str); 2] = [
 
 /// Run a replicated service on this machine, kill its primary under load, and check that nothing was lost.
 ///
-/// Replica processes on loopback elect a primary and replicate requests. The primary is killed (SIGKILL) during the
-/// load and restarted, and a checkpoint is forced. At the end the exec logs of all replicas must agree in every
-/// decree, and every acknowledged request must have been executed exactly once. The exit code is then 0.
+/// Replica processes on loopback elect a primary and replicate requests. The primary is killed (SIGKILL)
+/// during the load and restarted, and a checkpoint is forced. At the end the exec logs of all replicas must
+/// agree in every decree, and every acknowledged request must have been executed exactly once. The exit code
+/// is then 0.
 ///
-/// Without options, this happens twice: with the defaults of a new service, and with those of a service that is ported
-/// from Azure RSL.
+/// Without options, this happens twice: with the defaults of a new service, and with those of a service that
+/// is ported from Azure RSL.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Number of replicas, 1 to 9.
@@ -59,8 +61,8 @@ pub(crate) struct Args {
     /// How often the primary is killed.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     kills: u32,
-    /// The directory for the files of the replicas. It must be empty or missing, and is kept. Without it: a temporary
-    /// directory, removed if all checks pass.
+    /// The directory for the files of the replicas. It must be empty or missing, and is kept. Without it: a
+    /// temporary directory, removed if all checks pass.
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Start from a copy of the files of a legacy set: a directory with one directory `rID` per replica.
@@ -72,9 +74,9 @@ pub(crate) struct Args {
     /// Run a scenario under load instead of the kills and the checkpoint.
     #[arg(long, value_enum, conflicts_with_all = ["replicas", "from", "kills", "requests"])]
     scenario: Option<Scenario>,
-    /// How to start a replica, with {id} {dir} {version} {members} {self} {control} {events} {execlog}; without it
-    /// `rsl replica` of this binary. If it is given more than once, the replicas use the commands in turn, which
-    /// makes a mixed set; the word `rsl` alone stands for this binary.
+    /// How to start a replica, with {id} {dir} {version} {members} {self} {control} {events} {execlog};
+    /// without it `rsl replica` of this binary. If it is given more than once, the replicas use the commands
+    /// in turn, which makes a mixed set; the word `rsl` alone stands for this binary.
     #[arg(long, value_name = "COMMAND")]
     host: Vec<String>,
     /// Have several log entries in flight (version 7).

@@ -59,7 +59,8 @@ impl Replica {
         let hash = status["hash"].as_str().and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let state = status["state"].as_str().ok_or_else(|| wrong("state"))?;
         let version = private::number(status, "version").map(u16::try_from).transpose();
-        // The public API shows only the executed configuration, and a replica may be removed without executing that change.
+        // The public API shows only the executed configuration, and a replica may be removed without
+        // executing that change.
         let may_be_inactive =
             private::field(status, "maxAcceptedConfig").is_none() && state == "Initializing";
         Ok(Self {

@@ -215,8 +215,8 @@ impl Demo<'_> {
         Ok(())
     }
 
-    /// A member that starts a moment after the others have begun the set gets its right to vote from them. If the primary dies before
-    /// that, one voter of three is left, and the set rightly stops.
+    /// A member that starts a moment after the others have begun the set gets its right to vote from them. If
+    /// the primary dies before that, one voter of three is left, and the set rightly stops.
     fn wait_until_all_vote(&mut self) {
         let begun = Instant::now();
         for place in 0..self.members {

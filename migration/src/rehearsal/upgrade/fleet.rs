@@ -110,7 +110,8 @@ pub(super) fn number(status: &Value, field: &str) -> u64 {
     status[field].as_u64().unwrap_or_default()
 }
 
-/// Fails if a host that has just started does not answer over TLS. No later step could tell why the set has no primary.
+/// Fails if a host that has just started does not answer over TLS. No later step could tell why the set has
+/// no primary.
 fn check_tls(member: &Member, tls: &Tls) -> Result<(), String> {
     let query = Message::StatusQuery(Header::anonymous(ProtocolVersion::V1));
     let timeouts = LearnTimeouts { connect: TLS_TIMEOUT, send: TLS_TIMEOUT, receive: TLS_TIMEOUT };

@@ -60,13 +60,14 @@ use soak::Soak;
 /// Size of a request in bytes.
 const REQUEST: usize = 100;
 
-/// Rehearse a rolling upgrade: old and new replicas in one set, under load, replaced on their own directories.
+/// Rehearse a rolling upgrade: old and new replicas in one set, under load, replaced on their own
+/// directories.
 ///
-/// Runs a plan with replica processes on loopback and checks the result. The exec logs of all replicas must show a
-/// single history that follows from the submitted requests. Every acknowledged request must have been executed
-/// exactly once. Every directory must be intact whenever its process is down. No replica may start with a lower
-/// decree or ballot than its directory contains. Exit code 0: all checks passed; 1: a check failed; 2: the plan or a
-/// command cannot be used.
+/// Runs a plan with replica processes on loopback and checks the result. The exec logs of all replicas must
+/// show a single history that follows from the submitted requests. Every acknowledged request must have been
+/// executed exactly once. Every directory must be intact whenever its process is down. No replica may start
+/// with a lower decree or ballot than its directory contains. Exit code 0: all checks passed; 1: a check
+/// failed; 2: the plan or a command cannot be used.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// A plan of `--list`, the path of a TOML file, or `soak`: random steps from a seed.
@@ -78,8 +79,9 @@ pub(crate) struct Args {
     /// Print the TOML text of the plan instead of running it, as a template for your own plan.
     #[arg(long, conflicts_with = "list")]
     show: bool,
-    /// How to start the old host, with {id} {dir} {version} {members} {self} {control} {events} {execlog}; or a short name:
-    /// `legacy-model` (the old library as a process), `rust` (this binary's replica), `cpp`, `csharp`.
+    /// How to start the old host, with {id} {dir} {version} {members} {self} {control} {events} {execlog}; or
+    /// a short name: `legacy-model` (the old library as a process), `rust` (this binary's replica), `cpp`,
+    /// `csharp`.
     #[arg(long, value_name = "COMMAND", default_value = "legacy-model")]
     old: String,
     /// How to start the new host.
@@ -97,15 +99,15 @@ pub(crate) struct Args {
     /// How long a replica is down while its program is replaced, instead of the plan's time.
     #[arg(long, value_name = "TIME", value_parser = seconds(0..=3600))]
     swap_seconds: Option<u64>,
-    /// The directory for the files of the replicas. It must be empty or missing, and is kept. Without it: a temporary
-    /// directory, removed if all checks pass.
+    /// The directory for the files of the replicas. It must be empty or missing, and is kept. Without it: a
+    /// temporary directory, removed if all checks pass.
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Protect all connections with TLS. The replicas share a certificate that is made for the rehearsal.
     #[arg(long)]
     tls: bool,
-    /// With --tls: use the certificate and the key in this PEM file. The legacy library reads only the certificate store
-    /// of its machine, so it needs a certificate that is installed there as well.
+    /// With --tls: use the certificate and the key in this PEM file. The legacy library reads only the
+    /// certificate store of its machine, so it needs a certificate that is installed there as well.
     #[arg(long, value_name = "FILE", requires = "tls")]
     certificate: Option<PathBuf>,
     /// For `soak`: how long to run random steps, such as 90s or 10m.

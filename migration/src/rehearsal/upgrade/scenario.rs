@@ -18,7 +18,8 @@ const SHOWN: usize = 10;
 /// A sequence of events under constant load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Scenario {
-    /// Three empty replicas become a set by Bootstrap; all are killed and come back without a new call. Version 4 up.
+    /// Three empty replicas become a set by Bootstrap; all are killed and come back without a new call.
+    /// Version 4 up.
     Bootstrap,
     /// From 3 to 5 members in one change. Version 3 up.
     Grow,

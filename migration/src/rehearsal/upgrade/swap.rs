@@ -141,7 +141,8 @@ impl Fleet<'_> {
         Ok(reported.is_some() || found.promised == 0)
     }
 
-    /// A host that reports a ballot once it has caught up does know ballots, so it had forgotten its promise at the start.
+    /// A host that reports a ballot once it has caught up does know ballots, so it had forgotten its promise
+    /// at the start.
     fn explain_missing_ballot(&mut self, place: usize, promised: u64) {
         if self.status(place).is_some_and(|status| private::ballot(&status).is_some()) {
             let name = self.name(place);

@@ -23,12 +23,14 @@ use super::{Common, Done, earlier, line, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
-/// A secondary saves it. The primary does so only if it is the only voter, or --on names it. Exit code 0: saved; 1: not.
+/// A secondary saves it. The primary does so only if it is the only voter, or --on names it. Exit code 0:
+/// saved; 1: not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckpointArgs {
     #[command(flatten)]
     common: Common,
-    /// The member that saves it. Name the primary only if its service changes no state before a request is applied.
+    /// The member that saves it. Name the primary only if its service changes no state before a request is
+    /// applied.
     #[arg(long, value_name = "ID", value_parser = member_id)]
     on: Option<MemberId>,
 }
@@ -72,7 +74,8 @@ impl CheckpointArgs {
     }
 }
 
-/// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary copies a secondary's.
+/// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary
+/// copies a secondary's.
 pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
     if !must_not_save(primary) {
         return save(set, primary.id(), primary.said.passed, false).map(drop);
@@ -95,8 +98,9 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 
 /// Copy the state of a running set to a file.
 ///
-/// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. If the
-/// save or the copy fails or stands still, another secondary is asked too, unless --on names the member. Exit code 0: written; 1: not.
+/// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by
+/// a complete one. If the save or the copy fails or stands still, another secondary is asked too, unless --on
+/// names the member. Exit code 0: written; 1: not.
 ///
 /// A copy counts as standing still after 5 seconds. A replaced file keeps its owner, group and permissions,
 /// unless these gave access to all users. On Windows, a backup inherits the permissions of its directory. The
@@ -110,8 +114,8 @@ pub(crate) struct BackupArgs {
     /// Copy the newest checkpoint that there is. That needs no majority, and lacks the later requests.
     #[arg(long)]
     existing: bool,
-    /// Copy the present state of MEMBER, or of the member that --on names, even if no digest confirms it. That
-    /// needs no majority and takes no checkpoint. FILE must be new, and is marked as unchecked.
+    /// Copy the present state of MEMBER, or of the member that --on names, even if no digest confirms it.
+    /// That needs no majority and takes no checkpoint. FILE must be new, and is marked as unchecked.
     #[arg(long, conflicts_with = "existing")]
     unchecked: bool,
 }
@@ -148,7 +152,8 @@ impl BackupArgs {
         })
     }
 
-    /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica would [XFER-52].
+    /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica
+    /// would [XFER-52].
     fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
         let others = set.members.nodes.iter().map(|node| node.id);
         let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none() && !self.unchecked);
@@ -182,7 +187,8 @@ impl BackupArgs {
         })
     }
 
-    /// Returns the member if its checkpoint is as new as that of `first`. Otherwise tells it to save one, if that is allowed.
+    /// Returns the member if its checkpoint is as new as that of `first`. Otherwise tells it to save one, if
+    /// that is allowed.
     fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
         let (member, decree) = (set.contact(id).map_err(io::Error::other)?, first.said.checkpoint);
         if id == first.id() || member.said.checkpoint >= decree && (self.existing || !must_not_save(&member))
@@ -198,7 +204,8 @@ impl BackupArgs {
         }
     }
 
-    /// Copies one member's state. The outer error is the member's. The inner error is the local file's, so no other member would help.
+    /// Copies one member's state. The outer error is the member's. The inner error is the local file's, so no
+    /// other member would help.
     fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<io::Result<Decree>> {
         set.progress(format_args!("copying from member {}", member.id()));
         let is_seen = !self.checkpoint.common.json && io::stderr().is_terminal();

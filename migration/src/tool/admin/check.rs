@@ -21,9 +21,9 @@ const DIGEST_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Compare the members of a running set.
 ///
-/// It compares the requests that they have executed since their starts. For a service on `Replicated` it also compares the answers,
-/// and has each member take a digest of its state if the application offers one. Exit code 0: all members are the same; 1: some
-/// differ, or one cannot be compared.
+/// It compares the requests that they have executed since their starts. For a service on `Replicated` it also
+/// compares the answers, and has each member take a digest of its state if the application offers one. Exit
+/// code 0: all members are the same; 1: some differ, or one cannot be compared.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
@@ -91,7 +91,8 @@ impl Survey {
         self.with_digest().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
     }
 
-    /// The members that answer, but whose states are not compared. They may not have said yet what they have found.
+    /// The members that answer, but whose states are not compared. They may not have said yet what they have
+    /// found.
     fn left_out(&self) -> impl Iterator<Item = String> {
         let is_left_out = |(id, findings): &(&MemberId, &Findings)| {
             let is_compared = findings.service.is_none() || self.reports().any(|(other, _)| other == **id);
@@ -171,7 +172,8 @@ impl CheckArgs {
     }
 }
 
-/// Waits until all working members have a digest of the same decree. The digests are new if the primary accepts the command.
+/// Waits until all working members have a digest of the same decree. The digests are new if the primary
+/// accepts the command.
 fn with_digests(set: &mut Set) -> Result<Survey, String> {
     let primary = set.primary();
     let leader = primary.as_ref().ok().map(|primary| primary.said.member);

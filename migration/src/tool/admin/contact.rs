@@ -18,7 +18,8 @@ use crate::tool::ask;
 /// How long a replica may take to describe itself, and to answer anything else.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The shortest wait for the answer to a command. A replica takes at least three seconds to say what blocks a change.
+/// The shortest wait for the answer to a command. A replica takes at least three seconds to say what blocks a
+/// change.
 const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What messages say of a replica that does not describe itself.
@@ -46,8 +47,8 @@ pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
     (!ask::describes(&answer)).then_some(answer.0)
 }
 
-/// Whether a path that a replica has named is safe to open. Without TLS anybody may have sent the path, and Windows would log the operator
-/// on to the server or the device that it names.
+/// Whether a path that a replica has named is safe to open. Without TLS anybody may have sent the path, and
+/// Windows would log the operator on to the server or the device that it names.
 fn is_on_this_machine(path: &Path) -> bool {
     match path.components().next() {
         Some(Component::Prefix(prefix)) => matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)),
@@ -123,8 +124,8 @@ impl Contact {
         self.place.clone().contact()
     }
 
-    /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for a
-    /// while. A release before 1.3.0 only repeats its claim, and then the result has no `ballot`.
+    /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for
+    /// a while. A release before 1.3.0 only repeats its claim, and then the result has no `ballot`.
     pub(super) fn confirmed(&self) -> Result<Contact, String> {
         let id = self.id();
         let asked = self.place.with(|way| admin::ask(way, &Request::Leadership, 2 * QUERY_TIMEOUT));
@@ -176,7 +177,8 @@ impl Contact {
         self.entrance().map(drop)
     }
 
-    /// Like `entrance`. If the replica takes no commands from here, it still gets the request, so that its log shows the attempt.
+    /// Like `entrance`. If the replica takes no commands from here, it still gets the request, so that its
+    /// log shows the attempt.
     pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
         self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUERY_TIMEOUT))))
     }
@@ -194,7 +196,8 @@ impl Contact {
         }
     }
 
-    /// Whether the replica says that it runs release 1.1.0 or older, which neither checks a move nor knows a cancellation.
+    /// Whether the replica says that it runs release 1.1.0 or older, which neither checks a move nor knows a
+    /// cancellation.
     pub(super) fn is_before_1_2(&self) -> bool {
         self.findings()
             .is_ok_and(|findings| findings.release.is_empty() || findings.release.starts_with("1.1."))
@@ -218,7 +221,8 @@ impl Contact {
         }
     }
 
-    /// The present and the wanted members of the set. `None` if the replica does not answer, as a release without wishes does not.
+    /// The present and the wanted members of the set. `None` if the replica does not answer, as a release
+    /// without wishes does not.
     pub(super) fn wanted(&self) -> Option<Wanted> {
         match self.place.with(|way| admin::ask(way, &Request::Wanted, QUERY_TIMEOUT)) {
             Ok((Answer::Wanted(wanted), _)) => Some(*wanted),

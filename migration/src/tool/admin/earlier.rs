@@ -31,8 +31,8 @@ impl Set {
         legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
     }
 
-    /// The statuses of the legacy members in a [survey](Self::survey). Silent members are not asked again, because that would double the
-    /// wait for them.
+    /// The statuses of the legacy members in a [survey](Self::survey). Silent members are not asked again,
+    /// because that would double the wait for them.
     fn legacy_statuses(&self, all: &BTreeMap<MemberId, Result<Contact, String>>) -> Vec<StatusResponse> {
         all.iter()
             .filter(|(_, contact)| contact.as_ref().is_err_and(|why| why.contains(RUNS_LEGACY)))
@@ -40,7 +40,8 @@ impl Set {
             .collect()
     }
 
-    /// The legacy primary that one of these members follows. A primary's own status is not enough, because a deposed one keeps the role.
+    /// The legacy primary that one of these members follows. A primary's own status is not enough, because a
+    /// deposed one keeps the role.
     pub(super) fn legacy_primary<'a>(
         &self,
         members: impl Iterator<Item = &'a Contact>,
@@ -52,7 +53,8 @@ impl Set {
         Some((newest.header.member, newest.header.decree))
     }
 
-    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is its secondary or itself.
+    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is
+    /// its secondary or itself.
     pub(super) fn primary_of_legacy_set(&self) -> Option<(MemberId, Decree)> {
         let statuses =
             for_all(&self.members.nodes, |node| self.legacy_status(node.id).ok_or_else(String::new));
@@ -72,7 +74,8 @@ impl Primary {
     fn acknowledged(&self) -> Decree {
         match self {
             Primary::Ours(contact) => contact.said.passed,
-            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the accepted one is committed.
+            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the
+            // accepted one is committed.
             Primary::Legacy(_, accepted) => *accepted,
         }
     }
@@ -104,8 +107,8 @@ pub(super) fn check_claim(set: &mut Set, id: MemberId) -> Step<()> {
     confirm_primary(&set.members, id, primary_of)
 }
 
-/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member without an answer does not count
-/// against the claim, because this machine may not reach it.
+/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member
+/// without an answer does not count against the claim, because this machine may not reach it.
 fn confirm_primary(
     members: &MemberSet,
     id: MemberId,
@@ -126,7 +129,8 @@ pub(super) fn save_acknowledged(
 ) -> Result<Contact, String> {
     let all = set.survey();
     let known = last_acknowledged(primary, all.values().flatten().map(|member| &member.said));
-    // Legacy members may have elected a successor of `primary`. They report only the decree that they have accepted.
+    // Legacy members may have elected a successor of `primary`. They report only the decree that they have
+    // accepted.
     let decree = set
         .legacy_statuses(&all)
         .into_iter()
@@ -141,8 +145,9 @@ pub(super) fn save_acknowledged(
     Ok(saved)
 }
 
-/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary that is cut off keeps its role
-/// for a while. A member that neither leads nor is ready does not count, because it may have another history.
+/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary
+/// that is cut off keeps its role for a while. A member that neither leads nor is ready does not count,
+/// because it may have another history.
 fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
     members
         .filter(|said| said.primary == said.member || said.unready.is_empty())
@@ -150,7 +155,8 @@ fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a De
         .fold(primary.acknowledged(), Ord::max)
 }
 
-/// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its own answer is enough.
+/// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its
+/// own answer is enough.
 fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
     let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
     match all.get(&member.map_or(id, |member| member.said.primary)) {
@@ -160,8 +166,9 @@ fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: 
     }
 }
 
-/// Waits until `primary` has committed another entry, because the members that this machine does not reach may have replaced it. Even an
-/// idle set has such an entry, because a checkpoint contains the entry that follows its state.
+/// Waits until `primary` has committed another entry, because the members that this machine does not reach
+/// may have replaced it. Even an idle set has such an entry, because a checkpoint contains the entry that
+/// follows its state.
 fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
     let id = primary.id();
     set.wait(READY_TIMEOUT, |set| {
@@ -213,7 +220,8 @@ fn check_move(old: &Node, new: &Node, asked: &Node) -> Result<(), String> {
              member with `rsl member remove` and `rsl member add`"
         ));
     }
-    // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
+    // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does
+    // not identify its process.
     let process = announcement.map(|own| own.incarnation);
     let at_old =
         find(&learn_address(old), PROBE_TIMEOUT).ok().filter(|(_, (status, _))| status.header.member == id);

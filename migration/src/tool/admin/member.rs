@@ -26,8 +26,8 @@ const KEEP_FORMER: &str = "keep former members running until `rsl member list` s
 
 /// List, set, add, promote, demote, move or remove the members of a running set, or cancel such a change.
 ///
-/// Changes need the setting `admin` at any member, and --force needs it at the primary; see docs/ADMINISTRATION.md. Exit code 0: done;
-/// 1: refused, or not known.
+/// Changes need the setting `admin` at any member, and --force needs it at the primary; see
+/// docs/ADMINISTRATION.md. Exit code 0: done; 1: refused, or not known.
 #[derive(Debug, clap::Args)]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
@@ -40,14 +40,15 @@ enum Command {
     List(Common),
     /// Make the members of the set those of a list.
     ///
-    /// Start the new replicas first, without a list of members. They follow without a vote until they have caught up. Then one change
-    /// gives them their votes and removes the members that the list lacks. The set continues by itself if this command ends, or the
-    /// primary fails, unless it has a legacy member. Another list replaces this one.
+    /// Start the new replicas first, without a list of members. They follow without a vote until they have
+    /// caught up. Then one change gives them their votes and removes the members that the list lacks. The set
+    /// continues by itself if this command ends, or the primary fails, unless it has a legacy member. Another
+    /// list replaces this one.
     Set {
         #[command(flatten)]
         common: Common,
-        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already. Commas, semicolons, spaces
-        /// or line ends separate up to 64 of them.
+        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already.
+        /// Commas, semicolons, spaces or line ends separate up to 64 of them.
         #[arg(value_name = "LIST", required = true)]
         members: Vec<String>,
         #[command(flatten)]
@@ -59,7 +60,8 @@ enum Command {
     Cancel(Common),
     /// Add a member. It joins without a vote, and gets one when it has caught up.
     ///
-    /// Start its replica first, without a list of members. The same command continues one that was interrupted.
+    /// Start its replica first, without a list of members. The same command continues one that was
+    /// interrupted.
     Add {
         #[command(flatten)]
         common: Common,
@@ -77,12 +79,13 @@ enum Command {
     },
     /// Give a non-voting member its vote, when it has caught up.
     Promote(Change),
-    /// Take a member's right to vote. It keeps applying requests and serving reads, but counts for no majority and never leads.
+    /// Take a member's right to vote. It keeps applying requests and serving reads, but counts for no
+    /// majority and never leads.
     Demote(Change),
     /// Give a member another address.
     ///
-    /// Stop its replica, move its directory if the machine changes, and start it at the new address. Then run this command, while a
-    /// majority of the other members runs. It waits until the member has caught up.
+    /// Stop its replica, move its directory if the machine changes, and start it at the new address. Then run
+    /// this command, while a majority of the other members runs. It waits until the member has caught up.
     Move {
         #[command(flatten)]
         common: Common,
@@ -109,7 +112,8 @@ struct Change {
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 struct Force {
-    /// Make the change although members do not answer, and wait for nobody. Without a majority the set stops until one runs.
+    /// Make the change although members do not answer, and wait for nobody. Without a majority the set stops
+    /// until one runs.
     #[arg(long)]
     force: bool,
 }

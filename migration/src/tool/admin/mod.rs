@@ -1,6 +1,8 @@
-//! The commands for a running set, such as `rsl member` and `rsl backup`. Also `rsl restore` and `rsl skip`, which work on files.
+//! The commands for a running set, such as `rsl member` and `rsl backup`. Also `rsl restore` and `rsl skip`,
+//! which work on files.
 //!
-//! A replica answers one short request at a time. This module has the steps of each command, and the waits between them.
+//! A replica answers one short request at a time. This module has the steps of each command, and the waits
+//! between them.
 
 mod backup;
 mod check;

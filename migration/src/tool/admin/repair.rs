@@ -14,9 +14,10 @@ use super::{Common, Done, line, member_id};
 
 /// Name the member whose state is right, and give that state to all members that have another.
 ///
-/// It ends a dispute between an older and a newer build, and helps when all members contradict the log. The choice becomes a log entry.
-/// What only the other states had is lost, so copy their directories and stores before. With the setting `admin` at `socket`, run it
-/// on the machine of the chosen member. Exit code 0: done; 1: not done, or not known.
+/// It ends a dispute between an older and a newer build, and helps when all members contradict the log. The
+/// choice becomes a log entry. What only the other states had is lost, so copy their directories and stores
+/// before. With the setting `admin` at `socket`, run it on the machine of the chosen member. Exit code 0:
+/// done; 1: not done, or not known.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChooseStateArgs {
     #[command(flatten)]
@@ -26,7 +27,8 @@ pub(crate) struct ChooseStateArgs {
     id: MemberId,
 }
 
-/// The newest decree at which a member has matched a digest in the log, unless its state is wrong or still under repair.
+/// The newest decree at which a member has matched a digest in the log, unless its state is wrong or still
+/// under repair.
 fn matched(findings: &Findings) -> Option<Decree> {
     findings.service.as_ref()?.reproduced.filter(|_| !findings.is_under_repair && !findings.has_stopped)
 }
@@ -147,8 +149,9 @@ impl Choice {
 
 /// Make a member give up its state and take that of another member.
 ///
-/// The member restarts in place, copies the state, and keeps its log. It neither serves nor leads meanwhile. What
-/// only its own state had is lost, so copy its directory and its store before. Exit code 0: done; 1: not done, or not known.
+/// The member restarts in place, copies the state, and keeps its log. It neither serves nor leads meanwhile.
+/// What only its own state had is lost, so copy its directory and its store before. Exit code 0: done; 1: not
+/// done, or not known.
 ///
 /// With the setting `admin` at `socket`, run it on the machine of that member. If the source fails meanwhile,
 /// repeat the command with another one. With a digest, it can time out while no majority has the same state.
@@ -200,8 +203,9 @@ impl TakeStateArgs {
 
 /// Set the time of a set back to that of a majority of its clocks.
 ///
-/// For a set whose time stands still, because a wrong clock has once moved it ahead. The application sees its time go back, and
-/// keeps the deadlines that it has stored. All members must run. Exit code 0: done; 1: not done, or not known.
+/// For a set whose time stands still, because a wrong clock has once moved it ahead. The application sees its
+/// time go back, and keeps the deadlines that it has stored. All members must run. Exit code 0: done; 1: not
+/// done, or not known.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ResetTimeArgs {
     #[command(flatten)]

@@ -17,10 +17,10 @@ use crate::tool::verify::unchecked_note;
 
 /// Make the directories of a new set from a backup.
 ///
-/// Each member gets a directory below --into, named after its id. With --logs the set also has the requests after the backup, up to
-/// --until. The new set has an identity of its own, so members of the old one cannot disturb it. The identity follows from the
-/// backup, those requests, the ids and --token, so each machine may run the command for itself. The set begins when all its members
-/// run. Exit code 0: made; 1: not.
+/// Each member gets a directory below --into, named after its id. With --logs the set also has the requests
+/// after the backup, up to --until. The new set has an identity of its own, so members of the old one cannot
+/// disturb it. The identity follows from the backup, those requests, the ids and --token, so each machine may
+/// run the command for itself. The set begins when all its members run. Exit code 0: made; 1: not.
 ///
 /// Run the command as the user of the service. Under root, each new file gets the owner of its parent
 /// directory, and on Windows its permissions. After an interruption, repeat the command for each member that
@@ -50,18 +50,19 @@ pub(crate) struct RestoreArgs {
     /// Where the directories are made. They must be empty or missing, and become private to their owner.
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
-    /// The member directory of an old member, or a copy of it. It is only read. Without --until, the set gets all that its logs prove
-    /// to be committed.
+    /// The member directory of an old member, or a copy of it. It is only read. Without --until, the set gets
+    /// all that its logs prove to be committed.
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
-    /// Leave out this and all that follows: a command (17.3), a decree (17), or the batches from a time on (2026-03-14T14:02:00Z).
-    /// `rsl inspect DIR --commands` shows positions and times.
+    /// Leave out this and all that follows: a command (17.3), a decree (17), or the batches from a time on
+    /// (2026-03-14T14:02:00Z). `rsl inspect DIR --commands` shows positions and times.
     #[arg(long, value_name = "POSITION|TIME", requires = "logs")]
     until: Option<Moment>,
     /// Make only the directory of this member. Every member needs the same file, list, cut and token.
     #[arg(long, value_parser = member_id)]
     id: Option<MemberId>,
-    /// Any text, such as the date. It tells this set from an earlier one that was restored from the same backup.
+    /// Any text, such as the date. It tells this set from an earlier one that was restored from the same
+    /// backup.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     token: String,
     /// Print one JSON object with "ok".

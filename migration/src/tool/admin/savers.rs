@@ -11,7 +11,8 @@ use super::set::{Set, Step};
 
 /// How long a secondary may take to become ready, as after an election.
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a member may take to write the first bytes of its checkpoint. That includes the wait for its turn.
+/// How long a member may take to write the first bytes of its checkpoint. That includes the wait for its
+/// turn.
 const FIRST_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Tells a save that fails or hangs from one that is slow, so that a large state is not saved by all
@@ -111,13 +112,15 @@ fn order_save(set: &Set, id: MemberId, decree: Decree, is_named: bool) -> Result
     }))
 }
 
-/// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
-/// replicates them, so the primary's state may hold changes that are never committed.
+/// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes
+/// at the primary before it replicates them, so the primary's state may hold changes that are never
+/// committed.
 pub(super) fn must_not_save(member: &Contact) -> bool {
     member.leads() && member.said.members.voters().count() > 1
 }
 
-/// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
+/// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes
+/// no commands.
 pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
     let is_worth_waiting = |member: &Contact| {
         !member.leads()

@@ -33,7 +33,8 @@ pub(super) fn under_legacy(primary: MemberId) -> String {
 }
 
 pub(super) struct Set {
-    /// The replica that the operator has named. It may be reached through its local socket instead of its address.
+    /// The replica that the operator has named. It may be reached through its local socket instead of its
+    /// address.
     named: Contact,
     identity: OnceLock<Option<SetId>>,
     /// The newest configuration that any replica has reported.
@@ -75,7 +76,8 @@ impl Set {
         }
     }
 
-    /// Makes an error with several findings. A printed error has only one line, so the findings are printed before it, one per line.
+    /// Makes an error with several findings. A printed error has only one line, so the findings are printed
+    /// before it, one per line.
     pub(super) fn with_findings(&self, error: &str, findings: &[String]) -> String {
         findings.iter().for_each(|finding| self.progress(finding));
         if self.shows_progress { error.to_owned() } else { format!("{error}\n{}", findings.join("\n")) }
@@ -88,7 +90,8 @@ impl Set {
         })
     }
 
-    /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member an id that has some.
+    /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member
+    /// an id that has some.
     pub(super) fn meant(&self, typed: MemberId) -> MemberId {
         let mut ids = self.members.nodes.iter().map(|node| node.id);
         let spaced = ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes());
@@ -111,7 +114,8 @@ impl Set {
         }
     }
 
-    /// The identity of the named replica's set. A local socket does not tell it, so that replica is then asked at its address.
+    /// The identity of the named replica's set. A local socket does not tell it, so that replica is then
+    /// asked at its address.
     fn identity(&self) -> Option<SetId> {
         let Set { named, identity, .. } = self;
         let at_its_address = || {
@@ -149,7 +153,8 @@ impl Set {
         }
     }
 
-    /// Waits for a primary of the newest configuration that takes commands. Fails at once at a legacy primary, which may lead for months.
+    /// Waits for a primary of the newest configuration that takes commands. Fails at once at a legacy
+    /// primary, which may lead for months.
     pub(super) fn primary(&mut self) -> Result<Contact, String> {
         match self.any_primary()? {
             Primary::Ours(contact) => Ok(*contact),

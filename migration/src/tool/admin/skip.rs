@@ -15,15 +15,17 @@ use serde_json::json;
 
 use super::{Done, finish, line, member_id};
 
-/// How long `rsl skip` waits for a restarted member to crash again and unlock its directory, and the pause between two attempts.
+/// How long `rsl skip` waits for a restarted member to crash again and unlock its directory, and the pause
+/// between two attempts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Skip a command that ends every member of a service on `Replicated`.
 ///
-/// Without a position it only shows where the member has ended. Otherwise run it on the directory of each member that has ended, and
-/// start that member. When all have the order, they commit the skip as a log entry. It is refused for a member that has not ended there,
-/// because that may have applied the command; the others then take its state and skip nothing. Exit code 0: done; 1: refused.
+/// Without a position it only shows where the member has ended. Otherwise run it on the directory of each
+/// member that has ended, and start that member. When all have the order, they commit the skip as a log
+/// entry. It is refused for a member that has not ended there, because that may have applied the command; the
+/// others then take its state and skip nothing. Exit code 0: done; 1: refused.
 ///
 /// Never skip a command that an earlier build can apply. Members record their progress only once a second, so
 /// the tool cannot always refuse that. New members, backups and restores get a committed skip too.
@@ -45,8 +47,9 @@ pub(crate) struct SkipArgs {
     directory: PathBuf,
     /// The position of the command, such as 17.3.
     position: Option<CommandPosition>,
-    /// Members that have not ended there, and stay down until the command is skipped. The others must be a majority. If one of these
-    /// has applied the command, a client may have an answer that the set will not keep.
+    /// Members that have not ended there, and stay down until the command is skipped. The others must be a
+    /// majority. If one of these has applied the command, a client may have an answer that the set will not
+    /// keep.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = member_id, requires = "position")]
     without: Vec<MemberId>,
     /// Take the order back, as long as the members have not agreed on it.
@@ -86,7 +89,8 @@ impl SkipArgs {
         ))
     }
 
-    /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which then crashes again.
+    /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which
+    /// then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
         let (until, has_ended) = (Instant::now() + LOCK_TIMEOUT, || {
             read_execution(&ToolDisk::InPlace, &self.directory).is_ok_and(|note| note.unfinished.is_some())

@@ -17,8 +17,8 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Make a named member the primary of a running set.
 ///
-/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or at that member. Exit
-/// code 0: it leads; 1: it does not.
+/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or
+/// at that member. Exit code 0: it leads; 1: it does not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
@@ -84,7 +84,8 @@ impl TransferArgs {
     }
 }
 
-/// Whether a member is ready, or only its execution lags. From release 1.3.0 on, the primary lets it catch up.
+/// Whether a member is ready, or only its execution lags. From release 1.3.0 on, the primary lets it catch
+/// up.
 fn may_be_asked(set: &mut Set, next: &Contact) -> Result<bool, String> {
     // A description has the reason only as text, and any graver reason comes first.
     let only_lags = next.said.unready.starts_with("its execution lags");

@@ -71,7 +71,8 @@ fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step
     Step::Waits(why)
 }
 
-/// A member that accepts a wish from this machine. The named member comes first, because it may have a local socket.
+/// A member that accepts a wish from this machine. The named member comes first, because it may have a local
+/// socket.
 fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
     let knows_it = |member: &Contact| *edit != Edit::Cancel || !member.is_before_1_2();
     let takes_it =
@@ -117,7 +118,8 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 Ok(waits(bar, last_obstacle.insert(obstacle), &members))
             }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
-            // An earlier request for this edit may have removed the member, which then refuses the repeated one.
+            // An earlier request for this edit may have removed the member, which then refuses the repeated
+            // one.
             Ok((Answer::Failed(why), _)) => member
                 .wanted()
                 .filter(|state| state.configuration > first_configuration)
@@ -204,8 +206,8 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
     })?
 }
 
-/// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old ones
-/// still have theirs, and the majority then counts both.
+/// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old
+/// ones still have theirs, and the majority then counts both.
 fn keep_running(state: &Wanted) -> Option<String> {
     let wanted = state.wanted.as_ref()?;
     let stays = |node: &Node| wanted.get(node.id).is_some_and(Node::is_voting);

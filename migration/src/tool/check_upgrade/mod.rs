@@ -37,10 +37,11 @@ const LEGACY_BATCH: u64 = 10 * MIB;
 /// The maximum overhead of a PrepareAccepted around its vote, including the packet header.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 16;
 
-/// Check whether this library can take over a legacy replica's member directory, and whether a way back exists.
+/// Check whether this library can take over a legacy replica's member directory, and whether a way back
+/// exists.
 ///
-/// Reads only; stop the process first. Exit code 0: it can, and there is no danger; 1: it cannot, or there is a
-/// danger, with one line for each reason; 2: the directory cannot be read. If this library has run in the
+/// Reads only; stop the process first. Exit code 0: it can, and there is no danger; 1: it cannot, or there is
+/// a danger, with one line for each reason; 2: the directory cannot be read. If this library has run in the
 /// directory, the other members are asked whether this one has to catch up before it goes back.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -64,7 +65,8 @@ pub struct Args {
 struct Report {
     /// The state in which this library would start; `None` if it would not.
     start: Option<Start>,
-    /// How a legacy replica would react to the directory as it is: `started`, `init_failed` or `process_exits`.
+    /// How a legacy replica would react to the directory as it is: `started`, `init_failed` or
+    /// `process_exits`.
     legacy: String,
     /// The changes to the files when this library starts.
     changes: Vec<String>,
@@ -283,8 +285,8 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
     reasons
 }
 
-/// Whether a legacy replica would load or replay a list of members that only this library understands. Its service would get the wanted
-/// members inside its cookie, and `#non-voting` inside a host name [V7-56].
+/// Whether a legacy replica would load or replay a list of members that only this library understands. Its
+/// service would get the wanted members inside its cookie, and `#non-voting` inside a host name [V7-56].
 fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
     let Configuration { number, members, .. } = &start.voting_configuration;
     let is_ours = |members: &MemberSet| {
@@ -314,7 +316,8 @@ fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
     Some(why.to_owned())
 }
 
-/// Names a member at an IPv6 address. Such an address is stored as a host name, which the legacy library cannot resolve.
+/// Names a member at an IPv6 address. Such an address is stored as a host name, which the legacy library
+/// cannot resolve.
 fn ipv6_member(members: &MemberSet) -> Option<String> {
     let node = members.nodes.iter().find(|node| node.ip.is_unspecified() && node.host().contains(&b':'))?;
     Some(format!(
@@ -342,7 +345,8 @@ fn guard(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
     }
 }
 
-/// Whether a process has the lock of this library or, where the system shows that, has a log open. A legacy program takes no lock.
+/// Whether a process has the lock of this library or, where the system shows that, has a log open. A legacy
+/// program takes no lock.
 fn is_in_use(dir: &WorkingDir) -> bool {
     let is_locked = |lock: fs::File| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
     let entries =
@@ -355,7 +359,8 @@ fn is_in_use(dir: &WorkingDir) -> bool {
         || dir.logs.last().is_some_and(|log| dir.log(*log).canonicalize().is_ok_and(is_open))
 }
 
-/// Says what becomes of the directory if its set has another identity by now. Only the other members can show that.
+/// Says what becomes of the directory if its set has another identity by now. Only the other members can show
+/// that.
 fn kept_identity(record: &DirectoryRecord) -> Option<String> {
     let set = record.identity.claim.settled?;
     Some(if record.is_provisional {

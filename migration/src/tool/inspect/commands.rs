@@ -24,8 +24,9 @@ const YEAR_10000: Time = Time(253_402_300_800_000_000);
 #[derive(Debug, clap::Args)]
 #[group(id = "listing", conflicts_with_all = ["members", "no_members"])]
 pub(super) struct Selection {
-    /// List the commands of a `Replicated` service in a directory instead: position, time of the batch (UTC), whether the logs prove
-    /// it chosen, kind, client and number, size, and the first 256 bytes. Exit code 1: some of them cannot be listed.
+    /// List the commands of a `Replicated` service in a directory instead: position, time of the batch (UTC),
+    /// whether the logs prove it chosen, kind, client and number, size, and the first 256 bytes. Exit code 1:
+    /// some of them cannot be listed.
     #[arg(long)]
     commands: bool,
     /// List the commands from this position (17.3), decree (17) or time (2026-03-14T14:02:00Z) on.

@@ -47,7 +47,8 @@ impl Entry {
 pub enum Found {
     /// A complete record: a header and as many bytes as the header specifies.
     Record(Box<Record>),
-    /// A header whose length goes beyond the end of the file: the record was cut off, or its length is damaged.
+    /// A header whose length goes beyond the end of the file: the record was cut off, or its length is
+    /// damaged.
     Torn {
         /// The header.
         raw: RawHeader,

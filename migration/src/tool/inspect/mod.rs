@@ -50,10 +50,10 @@ use survey::{Problems, Surveyed, survey};
 
 /// Show the contents of a log, a checkpoint, defunct.txt or a whole member directory.
 ///
-/// Lists every record with offset, type, decree, ballot and checksum, and every checkpoint with members and blocks.
-/// For a directory it also predicts a restart with this library and with a legacy replica. Nothing is written. Exit
-/// code 0: intact; 1: damaged, or a restart with this library would fail, or the directory contains no replica files;
-/// 2: cannot be read.
+/// Lists every record with offset, type, decree, ballot and checksum, and every checkpoint with members and
+/// blocks. For a directory it also predicts a restart with this library and with a legacy replica. Nothing is
+/// written. Exit code 0: intact; 1: damaged, or a restart with this library would fail, or the directory
+/// contains no replica files; 2: cannot be read.
 ///
 /// With --commands, each attempt of a repeated write is listed, although the application has applied only
 /// one. The last commands may be marked `unproved`, and the set may have applied those too.
@@ -64,8 +64,8 @@ pub struct Args {
     /// One JSON value instead of text.
     #[arg(long)]
     json: bool,
-    /// The member set that the start gives, in the form of `rsl replica --members`. Files of versions 1 and 2 contain
-    /// none. Without this option, the check assumes that the start gives a set.
+    /// The member set that the start gives, in the form of `rsl replica --members`. Files of versions 1 and 2
+    /// contain none. Without this option, the check assumes that the start gives a set.
     #[arg(long, value_name = "ID@IP:PORT[:LEARNPORT][/HOST],...")]
     members: Option<String>,
     /// The start gives no member set: the files must contain it.

@@ -173,7 +173,8 @@ fn kind_of_contents(path: &Path, named: Option<Kind>) -> io::Result<Option<Kind>
     if version.is_some_and(ProtocolVersion::has_configuration) {
         return Ok(Some(Kind::Log));
     }
-    // A checkpoint of version 1 or 2 begins with a vote too. The application's state follows it, instead of another record.
+    // A checkpoint of version 1 or 2 begins with a vote too. The application's state follows it, instead of
+    // another record.
     let second = entries.next().transpose()?.map(|entry| entry.found);
     let has_state = matches!(second, Some(Found::Garbage { .. } | Found::Fragment { .. }));
     Ok(named.or(Some(if has_state && Checkpoint::open(path).is_ok() { Kind::Checkpoint } else { Kind::Log })))

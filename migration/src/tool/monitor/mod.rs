@@ -24,9 +24,9 @@ use history::{History, Said, Sample, reason};
 
 /// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.
 ///
-/// Each HOST:PORT is a member's learn port or packet port. The other members are added as far as the set tells them. In a
-/// terminal the view is renewed until `q` is typed. With --listen it is a web page, which also has /metrics for
-/// Prometheus, so that legacy replicas get metrics without being touched.
+/// Each HOST:PORT is a member's learn port or packet port. The other members are added as far as the set
+/// tells them. In a terminal the view is renewed until `q` is typed. With --listen it is a web page, which
+/// also has /metrics for Prometheus, so that legacy replicas get metrics without being touched.
 ///
 /// If you redirect the output, the monitor prints one report and exits. Legacy members delay that by a few
 /// seconds. The set is `down` if it has no primary, or the monitor reaches no majority. It is `degraded` if a
@@ -42,7 +42,8 @@ pub(crate) struct Args {
     /// Serve a web page and /metrics at this address, such as 127.0.0.1:9465. There is no authentication.
     #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
-    /// Say whether one replica may be stopped now and swapped for another version: exit code 0, or 1 with the reasons.
+    /// Say whether one replica may be stopped now and swapped for another version: exit code 0, or 1 with the
+    /// reasons.
     #[arg(long, conflicts_with = "listen")]
     ready_for_swap: bool,
     #[command(flatten)]

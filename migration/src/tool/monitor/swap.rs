@@ -50,8 +50,8 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
     reasons
 }
 
-/// The members that answer, and have accepted no vote since a recent sample. A paused legacy replica shows nothing else.
-/// This release says itself whether it takes part, and may be idle without votes.
+/// The members that answer, and have accepted no vote since a recent sample. A paused legacy replica shows
+/// nothing else. This release says itself whether it takes part, and may be idle without votes.
 pub(super) fn stalls(history: &History) -> Vec<String> {
     let Some(now) = history.last() else { return Vec::new() };
     let earlier = history.samples.iter().rev().skip(1).enumerate();

@@ -100,8 +100,8 @@ impl Cells {
         self.widths().iter().map(|width| width + gap).sum::<usize>() - gap
     }
 
-    /// Leaves out what matters least until the table fits: the size of the checkpoint, then whole columns from the right. A number
-    /// that is cut off would read as another one.
+    /// Leaves out what matters least until the table fits: the size of the checkpoint, then whole columns
+    /// from the right. A number that is cut off would read as another one.
     fn shorten(&mut self, width: usize) {
         if self.width(1) > width {
             for cell in self.rows.iter_mut().filter_map(|(cells, _)| cells.get_mut(HEADINGS.len() - 1)) {
@@ -184,7 +184,8 @@ fn line(advice: &Advice) -> Line<'_> {
     Line::styled(format!("{}: {}", advice.urgency, Escaped(&advice.text)), Style::new().fg(colour))
 }
 
-/// Renders the view as plain text, for output that is not a terminal. It has all columns, and no control characters.
+/// Renders the view as plain text, for output that is not a terminal. It has all columns, and no control
+/// characters.
 pub(super) fn plain(history: &History) -> String {
     let mut lines = vec![Escaped(&health(history).text).to_string(), String::new()];
     lines.extend(Cells::of(history).lines(PLAIN_WIDTH).map(|(text, _)| text));

@@ -26,7 +26,8 @@ fn a_member_is_demoted_and_another_one_moves() {
     let (place, leases) = ((primary + 1) % 3, ports::lease(2).unwrap());
     let moved = Member::on_loopback(&moving.id, leases[0].first());
     assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its learn port");
-    // The primary refuses too, although the others are a majority: the tool may reach what the primary does not.
+    // The primary refuses too, although the others are a majority: the tool may reach what the primary does
+    // not.
     let request = Request::Change { edit: Edit::Move(moved.node().unwrap()), force: false };
     let why = until_ok(|| {
         let leader = set.write();
@@ -279,8 +280,8 @@ fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
     rsl(&["member", "remove", text(&set.dir(0)), "103", "--timeout", "1m"]).unwrap();
 }
 
-/// Runs a command at primary 101 twice: while two legacy members follow it, and after they have gone on without it. Returns the second
-/// result.
+/// Runs a command at primary 101 twice: while two legacy members follow it, and after they have gone on
+/// without it. Returns the second result.
 fn at_a_primary_that_legacy_members_have_left(command: &str, words: &[&str]) -> Result<String, String> {
     let mut plan = Plan::new(3, &[]);
     let mut others = plan.hosts.split_off(1);
@@ -460,8 +461,8 @@ fn a_primary_leaves_only_when_another_voter_has_taken_over() {
     remove("120s").unwrap();
 }
 
-/// A member offers one request at a time, so the other requests still wait when it leaves. The same can happen to a single command that has
-/// just repeated its request.
+/// A member offers one request at a time, so the other requests still wait when it leaves. The same can
+/// happen to a single command that has just repeated its request.
 #[test]
 fn a_command_succeeds_although_its_change_removes_the_member_that_it_asks() {
     let mut set = Set::with(3, &["--admin", "socket"]);

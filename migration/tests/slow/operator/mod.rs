@@ -1,4 +1,5 @@
-//! What an operator types: the forms of values, warnings about mistakes, changes of members, TLS by settings, and backups.
+//! What an operator types: the forms of values, warnings about mistakes, changes of members, TLS by settings,
+//! and backups.
 
 #![cfg(unix)]
 

@@ -1,4 +1,5 @@
-//! A replicated key-value store over HTTP. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, then:
+//! A replicated key-value store over HTTP. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`,
+//! then:
 //!
 //! ```sh
 //! curl -X PUT -d red localhost:8001/keys/colour    # every member takes writes
@@ -111,8 +112,9 @@ fn on_this_machine(id: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
     Ok((vec![member(1)?, member(2)?, member(3)?], format!("127.0.0.1:800{id}")))
 }
 
-/// One member on each of these hosts, given as `ID@HOST`. The id names the member's directory, so it has to last as long as the volume.
-/// Without one it is the first part of the host's name, which suits only names that outlive a container, like those of a StatefulSet.
+/// One member on each of these hosts, given as `ID@HOST`. The id names the member's directory, so it has to
+/// last as long as the volume. Without one it is the first part of the host's name, which suits only names
+/// that outlive a container, like those of a StatefulSet.
 fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
     let member = |entry: &str| {
         let (id, host) = entry.split_once('@').unwrap_or((entry.split('.').next().unwrap_or(entry), entry));
@@ -157,7 +159,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     serve(&store, work).await
 }
 
-/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts
+/// it again.
 async fn serve(
     store: &Replicated<Store>,
     work: impl Future<Output = io::Result<()>>,

@@ -1,5 +1,6 @@
-//! Restarts and a new member with a large queue: `cargo bench --bench large_state -- 200 2048`, with sizes in MiB. It needs Linux,
-//! and about eight times the size in the temporary directory. `RATE` sets `checkpoint_rate` in MiB per second.
+//! Restarts and a new member with a large queue: `cargo bench --bench large_state -- 200 2048`, with sizes in
+//! MiB. It needs Linux, and about eight times the size in the temporary directory. `RATE` sets
+//! `checkpoint_rate` in MiB per second.
 //!
 //! Each member is a process of this program, which takes orders on its input and answers each with a line.
 
@@ -44,8 +45,8 @@ async fn fill(queue: &Handle, mib: usize) {
     writers.join_all().await;
 }
 
-/// Adds small jobs at a steady pace while something else happens. A latency counts from the time when its write was due, so a stall
-/// counts for every write that it holds up.
+/// Adds small jobs at a steady pace while something else happens. A latency counts from the time when its
+/// write was due, so a stall counts for every write that it holds up.
 async fn writes_during(queue: &Handle, other: impl Future<Output = ()>) -> String {
     let (begun, is_over) = (Instant::now(), Arc::new(AtomicBool::new(false)));
     let (queue, ends, runtime) = (queue.clone(), Arc::clone(&is_over), tokio::runtime::Handle::current());

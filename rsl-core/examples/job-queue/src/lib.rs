@@ -1,4 +1,5 @@
-//! A durable job queue. A worker takes a job for a time, and if it does not finish by then, the job waits again.
+//! A durable job queue. A worker takes a job for a time, and if it does not finish by then, the job waits
+//! again.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::Path;
@@ -8,8 +9,8 @@ use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDe
 use rsl_core::replicated::{Batch, DiskApplication, Notes, Position, Snapshot, StoreResult};
 use serde::{Deserialize, Serialize};
 
-/// The end of a job's lease in milliseconds, or 0 while it waits, and the position of the command that added it. So the oldest
-/// waiting job sorts first, and each lease has another ticket.
+/// The end of a job's lease in milliseconds, or 0 while it waits, and the position of the command that added
+/// it. So the oldest waiting job sorts first, and each lease has another ticket.
 pub type Ticket = (u64, u64, u32);
 pub type Job = (Ticket, String);
 

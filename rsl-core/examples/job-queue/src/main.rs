@@ -1,5 +1,6 @@
-//! Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type into any of them: `{"Add":"mail anna"}`,
-//! `{"Take":{"millis":30000}}`, or `{"Finish":TICKET}`. Any end is safe, also `kill -9`.
+//! Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type into any of them:
+//! `{"Add":"mail anna"}`, `{"Take":{"millis":30000}}`, or `{"Finish":TICKET}`. Any end is safe, also
+//! `kill -9`.
 
 use std::io;
 use std::time::Duration;
@@ -28,7 +29,8 @@ async fn run() -> StoreResult<()> {
     serve(&queue, console(&queue)).await
 }
 
-/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts
+/// it again.
 async fn serve(queue: &Handle, work: impl Future<Output = io::Result<()>>) -> StoreResult<()> {
     tokio::select! {
         reason = queue.ended() => return Err(format!("the replica has ended: {reason:?}").into()),

@@ -1,8 +1,8 @@
-//! A replicated lock service with leases. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type
-//! `lock printer anna`, `unlock printer anna` or `show` into any of them.
+//! A replicated lock service with leases. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and
+//! type `lock printer anna`, `unlock printer anna` or `show` into any of them.
 //!
-//! Each lock has a *fencing number* that rises with every owner. Who uses the locked thing checks it, because an owner that
-//! was paused may not know that its lease is over.
+//! Each lock has a *fencing number* that rises with every owner. Who uses the locked thing checks it, because
+//! an owner that was paused may not know that its lease is over.
 
 #[cfg(test)]
 mod tests;
@@ -126,7 +126,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
     serve(&locks, work).await
 }
 
-/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts
+/// it again.
 async fn serve(
     locks: &Replicated<Locks>,
     work: impl Future<Output = io::Result<()>>,

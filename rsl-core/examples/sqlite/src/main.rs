@@ -1,5 +1,6 @@
-//! An SQLite database that is replicated: `cargo run -- 1 existing.db`, and the same with 2 and 3. Type statements into any member,
-//! one to a line. Each is a transaction of its own. `statement.rs` says which ones are refused. Member 1 logs to `sqlite-1.log`.
+//! An SQLite database that is replicated: `cargo run -- 1 existing.db`, and the same with 2 and 3. Type
+//! statements into any member, one to a line. Each is a transaction of its own. `statement.rs` says which
+//! ones are refused. Member 1 logs to `sqlite-1.log`.
 
 mod database;
 mod statement;
@@ -43,7 +44,8 @@ async fn run() -> StoreResult<()> {
     serve(&database, work).await
 }
 
-/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts
+/// it again.
 async fn serve(database: &Handle, work: impl Future<Output = io::Result<()>>) -> StoreResult<()> {
     tokio::select! {
         reason = database.ended() => return Err(format!("the replica has ended: {reason:?}").into()),

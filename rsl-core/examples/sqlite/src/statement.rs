@@ -1,4 +1,5 @@
-//! Runs the statements of users so that none stops the set or makes its members differ. All members need the same version of SQLite.
+//! Runs the statements of users so that none stops the set or makes its members differ. All members need the
+//! same version of SQLite.
 //!
 //! | danger | rule |
 //! |---|---|
@@ -23,17 +24,19 @@ use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, ErrorCode, Result, ffi};
 
 const KINDS: [&str; 8] = ["insert", "replace", "update", "delete", "with", "create", "alter", "drop"];
-/// The notes, and the tables that show or change the layout of the file. SQL cannot compute a name, so a search of the text finds all.
+/// The notes, and the tables that show or change the layout of the file. SQL cannot compute a name, so a
+/// search of the text finds all.
 const RESERVED: [&str; 4] = ["rsl_notes", "sqlite_", "pragma_", "dbstat"];
-/// The instructions of one statement, enough for some ten thousand rows. Times `MOST_BYTES`, it bounds what a statement can write.
+/// The instructions of one statement, enough for some ten thousand rows. Times `MOST_BYTES`, it bounds what a
+/// statement can write.
 const MOST_STEPS: i32 = 1_000_000;
 /// The length of a statement, a value or a row.
 const MOST_BYTES: u16 = 10_000;
 /// The length of an answer.
 const MOST_ANSWER: usize = 1 << 20;
 
-/// The functions that may give another result at another member. SQLite calls those for dates deterministic, although an argument
-/// can make them read the clock or the time zone.
+/// The functions that may give another result at another member. SQLite calls those for dates deterministic,
+/// although an argument can make them read the clock or the time zone.
 const UNSTABLE_FUNCTIONS: &str =
     "select name, narg, flags from pragma_function_list where type = 's' and (flags & 0x800 = 0
     or name in ('date', 'time', 'datetime', 'julianday', 'unixepoch', 'strftime', 'timediff'))";
@@ -42,7 +45,8 @@ fn refusal(text: impl Into<String>) -> Error {
     Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_ERROR), Some(text.into()))
 }
 
-/// Whether every member gets this error. Any other, such as that of a disk, must end this member and is no answer.
+/// Whether every member gets this error. Any other, such as that of a disk, must end this member and is no
+/// answer.
 fn is_answer(error: &Error) -> bool {
     use ErrorCode::*;
     // A statement writes to memory alone, so "full" means that `autoincrement` has no number left.

@@ -1,5 +1,5 @@
-//! Writes the seeds of the fuzz targets into `corpus/TARGET`: the worked examples of the specification, and golden
-//! data when `RSL_GOLDEN_DIR` names it.
+//! Writes the seeds of the fuzz targets into `corpus/TARGET`: the worked examples of the specification, and
+//! golden data when `RSL_GOLDEN_DIR` names it.
 
 mod own;
 
@@ -47,8 +47,8 @@ fn main() -> Result<()> {
     }
     messages.retain(|seed| seed.len() <= LONGEST);
     write(&here.join("corpus/message"), &messages)?;
-    // The first byte of the others makes the target set checksums right when it is odd; for packets it is the size
-    // of the pieces in which they arrive.
+    // The first byte of the others makes the target set checksums right when it is odd; for packets it is the
+    // size of the pieces in which they arrive.
     let (restarts, copies) = (logs.clone(), checkpoints.clone());
     for (target, seeds) in [
         ("packet", streams),

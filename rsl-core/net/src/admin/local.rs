@@ -1,4 +1,5 @@
-//! Serves requests from administration tools on this machine, through a Unix domain socket or a Windows named pipe.
+//! Serves requests from administration tools on this machine, through a Unix domain socket or a Windows named
+//! pipe.
 
 use std::io::{self, Read, Write as _};
 use std::path::Path;
@@ -32,7 +33,8 @@ impl LocalServer {
     /// Listens at `path`. A socket that an earlier process has left there is replaced.
     ///
     /// # Errors
-    /// When the path is too long, another file or a running replica occupies the path, or its directory cannot be written.
+    /// When the path is too long, another file or a running replica occupies the path, or its directory
+    /// cannot be written.
     pub fn start(path: &Path, source: Arc<dyn LearnSource>) -> io::Result<LocalServer> {
         LocalServer::with_timeout(path, source, IO_TIMEOUT)
     }
@@ -60,8 +62,8 @@ impl Drop for LocalServer {
 }
 
 fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Duration) {
-    // Hold only weak references, so that a connection closes when its thread exits. A tool that reads from a pipe sees end-of-file only
-    // after the pipe is closed.
+    // Hold only weak references, so that a connection closes when its thread exits. A tool that reads from a
+    // pipe sees end-of-file only after the pipe is closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
     while let Some(stream) = listener.next(timeout) {
         for (_, thread) in open.extract_if(.., |(_, thread)| thread.is_finished()) {

@@ -1,4 +1,5 @@
-//! The file that replaces the local socket on Windows. It holds the name of a pipe, and the account that owns the pipe.
+//! The file that replaces the local socket on Windows. It holds the name of a pipe, and the account that owns
+//! the pipe.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -8,7 +9,8 @@ pub(super) const PREFIX: &str = r"\\.\pipe\rsl-admin-";
 /// The file that holds the pipe's name and owner is valid only if it is shorter than this many bytes.
 const LIMIT: usize = 512;
 
-/// The contents of the two-line file through which tools find the administration pipe: the pipe's name and its owner.
+/// The contents of the two-line file through which tools find the administration pipe: the pipe's name and
+/// its owner.
 #[derive(Debug)]
 pub(super) struct PipeNote {
     pub(super) pipe: String,
@@ -17,8 +19,8 @@ pub(super) struct PipeNote {
 }
 
 impl PipeNote {
-    /// Reads the pipe's name and owner from `file`. `None` means that the file is empty or holds zeros, as after a power failure while it
-    /// was written.
+    /// Reads the pipe's name and owner from `file`. `None` means that the file is empty or holds zeros, as
+    /// after a power failure while it was written.
     ///
     /// # Errors
     /// When the file cannot be read, or has another format.
@@ -35,7 +37,8 @@ impl PipeNote {
 
     fn parse(text: &str) -> Option<PipeNote> {
         let (pipe, owner) = text.strip_suffix('\n')?.split_once('\n')?;
-        // Allow only hexadecimal digits after the prefix. A name containing `..` could refer to any file, or to another machine.
+        // Allow only hexadecimal digits after the prefix. A name containing `..` could refer to any file, or
+        // to another machine.
         let is_ours = pipe.strip_prefix(PREFIX)?.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_ours.then(|| PipeNote { pipe: pipe.to_owned(), owner: owner.to_owned() })
     }

@@ -1,4 +1,5 @@
-//! The Unix domain socket for administration requests. By default, only the owner of the socket file may connect.
+//! The Unix domain socket for administration requests. By default, only the owner of the socket file may
+//! connect.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -38,7 +39,8 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     Ok((Listener { _not_inherited: NotInherited::new(&socket), socket, poll }, entrance))
 }
 
-/// Converts a path to a socket address, with a clear error if the path is too long. The system would report only an invalid argument.
+/// Converts a path to a socket address, with a clear error if the path is too long. The system would report
+/// only an invalid argument.
 fn address(path: &Path) -> io::Result<SockAddr> {
     SockAddr::unix(path).map_err(|error| {
         let limit = if cfg!(any(target_os = "linux", target_os = "android")) { 107 } else { 103 };
@@ -58,8 +60,8 @@ pub(super) fn user(stream: &Stream) -> Option<u32> {
 fn is_left_over(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     if found.is_file() {
-        // If the member directory was copied from Windows, the socket's path holds a leftover regular file that contains the name of a
-        // pipe.
+        // If the member directory was copied from Windows, the socket's path holds a leftover regular file
+        // that contains the name of a pipe.
         return File::open(path).and_then(|file| PipeNote::read(&file)).is_ok_and(|note| note.is_some());
     }
     found.file_type().is_socket()
@@ -89,9 +91,11 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has closed the socket.
+    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has
+    /// closed the socket.
     pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
-        // Poll once without waiting before accepting, so that a steady stream of connections cannot hide the stop signal.
+        // Poll once without waiting before accepting, so that a steady stream of connections cannot hide the
+        // stop signal.
         let mut events = Events::with_capacity(2);
         let mut wait = Some(Duration::ZERO);
         loop {
@@ -105,7 +109,8 @@ impl Listener {
             }
             match self.socket.accept().and_then(|(stream, _)| Stream::accepted(stream.into(), timeout)) {
                 Ok(stream) => return Some(stream),
-                // After an error other than `WouldBlock`, such as a lack of descriptors, no event follows. So retry after a pause.
+                // After an error other than `WouldBlock`, such as a lack of descriptors, no event follows. So
+                // retry after a pause.
                 Err(error) => wait = (error.kind() != io::ErrorKind::WouldBlock).then_some(ACCEPT_PAUSE),
             }
         }

@@ -1,8 +1,10 @@
-//! On Windows, a named pipe replaces the local administration socket. A file at the socket's path tells tools the pipe's name and owner.
+//! On Windows, a named pipe replaces the local administration socket. A file at the socket's path tells tools
+//! the pipe's name and owner.
 //!
-//! Any user may create a pipe under any free name. The replica therefore picks a random name at each start, so that nobody can take the
-//! name beforehand. However, other users can see that name and reuse it after the replica has ended. To guard against that, a tool trusts
-//! the file only while a replica holds the file open, and checks that the pipe has the stated owner.
+//! Any user may create a pipe under any free name. The replica therefore picks a random name at each start,
+//! so that nobody can take the name beforehand. However, other users can see that name and reuse it after the
+//! replica has ended. To guard against that, a tool trusts the file only while a replica holds the file open,
+//! and checks that the pipe has the stated owner.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
@@ -16,14 +18,16 @@ use rsl_windows_pipe::Stopper;
 use super::local::ACCEPT_PAUSE;
 use super::pipe_note::{PREFIX, PipeNote};
 
-/// The share mode `FILE_SHARE_READ | FILE_SHARE_DELETE`. With this mode, opening a file fails while another handle has write access, and no
-/// other writer can open the file afterwards.
+/// The share mode `FILE_SHARE_READ | FILE_SHARE_DELETE`. With this mode, opening a file fails while another
+/// handle has write access, and no other writer can open the file afterwards.
 const NO_OTHER_WRITER: u32 = 0x1 | 0x4;
 const ERROR_SHARING_VIOLATION: i32 = 32;
-/// How long to retry while the file or the pipe is busy. A killed process, a virus scanner or another tool may still be using it.
+/// How long to retry while the file or the pipe is busy. A killed process, a virus scanner or another tool
+/// may still be using it.
 const BUSY: Duration = Duration::from_secs(2);
 
-/// Creates a pipe, and writes its name to the file at `path`. Any name that an earlier process left in the file is overwritten.
+/// Creates a pipe, and writes its name to the file at `path`. Any name that an earlier process left in the
+/// file is overwritten.
 pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     let mut drawn = [0; 16];
     getrandom::fill(&mut drawn).map_err(|error| io::Error::other(error.to_string()))?;
@@ -64,7 +68,8 @@ fn claim(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Returns the options for opening `path` for reading. Fails if `path` is the name of a pipe instead of a file.
+/// Returns the options for opening `path` for reading. Fails if `path` is the name of a pipe instead of a
+/// file.
 fn options_for(path: &Path) -> io::Result<OpenOptions> {
     if let Some(Component::Prefix(prefix)) = path.components().next()
         && matches!(prefix.kind(), Prefix::DeviceNS(name) if name.eq_ignore_ascii_case("pipe"))
@@ -85,7 +90,8 @@ fn is_held(error: &io::Error) -> bool {
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
-    /// The file that holds the pipe's name. It is kept open for writing, so that a tool can distinguish it from a stale or copied file.
+    /// The file that holds the pipe's name. It is kept open for writing, so that a tool can distinguish it
+    /// from a stale or copied file.
     _held: File,
     stopper: Stopper,
 }
@@ -102,7 +108,8 @@ impl Entrance {
 pub(super) struct Listener(rsl_windows_pipe::Listener);
 
 impl Listener {
-    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has closed the pipe.
+    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has
+    /// closed the pipe.
     pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
         loop {
             match self.0.accept() {
@@ -132,8 +139,8 @@ pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     Ok(limited(stream, timeout))
 }
 
-/// Always returns `None`, because the pipe does not report which user has connected. Only the service's account and administrators can
-/// connect.
+/// Always returns `None`, because the pipe does not report which user has connected. Only the service's
+/// account and administrators can connect.
 pub(super) const fn user(_: &Stream) -> Option<u32> {
     None
 }

@@ -13,13 +13,14 @@ use crate::queue::{Frame, Packet, SendQueue};
 use crate::types::Instant;
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
 
-/// The timeout for each step of a lane's handshake: the peer's reply to the offer, and then the first bytes on the lane.
+/// The timeout for each step of a lane's handshake: the peer's reply to the offer, and then the first bytes
+/// on the lane.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes read from or written to one lane before the next connection is served.
 const BUDGET: usize = 1024 * 1024;
 
-/// The state of a lane's handshake. The first packet in each direction is a greeting, which only shows that the lane works in that
-/// direction. Other packets use the lane once it works in both directions.
+/// The state of a lane's handshake. The first packet in each direction is a greeting, which only shows that
+/// the lane works in that direction. Other packets use the lane once it works in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// This end has offered the lane, and waits for the peer to reply with its lane address.
@@ -28,7 +29,8 @@ enum State {
     Greeted,
     /// This end has accepted the offered lane, and waits for the peer's first handshake packet on it.
     Accepted,
-    /// This end has replied to the peer's first handshake packet. The next packet from the peer confirms that the reply has arrived.
+    /// This end has replied to the peer's first handshake packet. The next packet from the peer confirms that
+    /// the reply has arrived.
     Answered,
     /// The lane works both ways.
     Open,
@@ -46,14 +48,16 @@ pub(crate) struct Attached {
     deadline: Instant,
     decoder: PacketDecoder,
     written: u64,
-    /// The packets in flight, each with the stream offset at which it ends. A packet is removed when the lane confirms that offset.
+    /// The packets in flight, each with the stream offset at which it ends. A packet is removed when the lane
+    /// confirms that offset.
     unconfirmed: VecDeque<(u64, Packet)>,
     pub(crate) readable: bool,
     pub(crate) writable: bool,
 }
 
 impl Attached {
-    /// Attaches the local end of a new lane to a connection. `peer` is the address of the remote end, if the peer has offered the lane.
+    /// Attaches the local end of a new lane to a connection. `peer` is the address of the remote end, if the
+    /// peer has offered the lane.
     pub(crate) fn new(
         mut lane: Box<dyn Lane>,
         peer: Option<&LaneAddress>,
@@ -87,7 +91,8 @@ impl Attached {
         self.lane.address()
     }
 
-    /// Handles the peer's answer to the offer of this lane. Connects to the peer's end, and sends the first handshake packet over the lane.
+    /// Handles the peer's answer to the offer of this lane. Connects to the peer's end, and sends the first
+    /// handshake packet over the lane.
     pub(crate) fn answered(&mut self, now: Instant, peer: &LaneAddress) -> io::Result<()> {
         if self.state != State::Offered {
             return Ok(());
@@ -107,8 +112,8 @@ impl Attached {
         Ok(())
     }
 
-    /// Returns whether the packet that has just arrived is the peer's greeting, which is its first packet on the lane. If so, advances the
-    /// handshake.
+    /// Returns whether the packet that has just arrived is the peer's greeting, which is its first packet on
+    /// the lane. If so, advances the handshake.
     fn is_greeting(&mut self) -> io::Result<bool> {
         let is_greeting = matches!(self.state, State::Greeted | State::Accepted);
         if self.state == State::Accepted {
@@ -120,7 +125,8 @@ impl Attached {
         Ok(is_greeting)
     }
 
-    /// Handles a poll event for the lane (a faster path, such as RDMA), and marks the lane as readable and writable.
+    /// Handles a poll event for the lane (a faster path, such as RDMA), and marks the lane as readable and
+    /// writable.
     pub(crate) fn notified(&mut self) {
         self.lane.notified();
         self.readable = true;
@@ -214,7 +220,8 @@ impl Attached {
 pub(crate) enum Failed {
     /// The lane (the connection's faster second path) has failed, but the connection still works.
     Lane(io::Error),
-    /// A packet that arrived on the lane (the connection's faster second path) has caused the whole connection to fail.
+    /// A packet that arrived on the lane (the connection's faster second path) has caused the whole
+    /// connection to fail.
     Connection(Closed),
 }
 

@@ -1,5 +1,5 @@
-//! Negotiates a lane (a second, faster path) between two replicas. They exchange an offer and an answer in status messages. Then each sends
-//! a first packet, the *greeting*, over the lane.
+//! Negotiates a lane (a second, faster path) between two replicas. They exchange an offer and an answer in
+//! status messages. Then each sends a first packet, the *greeting*, over the lane.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -17,9 +17,11 @@ use crate::trunk::NoLane;
 use crate::types::{Instant, LogLimit};
 use crate::wire::{LaneAddress, Message};
 
-/// How long a replica waits before it offers its peer another lane (a faster path, such as RDMA) on the same connection.
+/// How long a replica waits before it offers its peer another lane (a faster path, such as RDMA) on the same
+/// connection.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The minimum time between accepting two offers of a lane (a faster path, such as RDMA) on the same connection.
+/// The minimum time between accepting two offers of a lane (a faster path, such as RDMA) on the same
+/// connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The kind of lane (a faster path to a peer, such as RDMA) that a replica offers and accepts, if any.
@@ -41,8 +43,8 @@ impl Offers {
 }
 
 impl PacketService {
-    /// Negotiates lanes (faster paths, such as RDMA). Handles newly received lane offers and replies to this replica's offers, and then
-    /// offers lanes to peers that support them.
+    /// Negotiates lanes (faster paths, such as RDMA). Handles newly received lane offers and replies to this
+    /// replica's offers, and then offers lanes to peers that support them.
     pub(crate) fn exchange_lanes(&mut self, now: Instant) {
         for (id, peer) in self.reception.take_lanes() {
             let Ok(token) = usize::try_from(id.0) else { continue };
@@ -117,8 +119,8 @@ impl PacketService {
         }
     }
 
-    /// Accepts a member's offer of a lane (a faster path, such as RDMA), and creates the local end. The new lane replaces any earlier lane
-    /// of the connection.
+    /// Accepts a member's offer of a lane (a faster path, such as RDMA), and creates the local end. The new
+    /// lane replaces any earlier lane of the connection.
     fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let Some(inbound) = self.inbound.get_mut(token).filter(|inbound| inbound.is_member) else { return };
@@ -146,7 +148,8 @@ impl PacketService {
         }
     }
 
-    /// Turns an accepted connection into a trunk, or closes the connection if that fails. `received` holds the bytes already read.
+    /// Turns an accepted connection into a trunk, or closes the connection if that fails. `received` holds
+    /// the bytes already read.
     pub(crate) fn accept_trunk(&mut self, connection: Connection, received: &[u8]) {
         let remote = connection.remote;
         let accepted = match &self.lanes.kind {
@@ -161,15 +164,16 @@ impl PacketService {
         }
     }
 
-    /// Logs why the packets to `address` go over the TCP connection instead of a lane (a faster path, such as RDMA).
+    /// Logs why the packets to `address` go over the TCP connection instead of a lane (a faster path, such as
+    /// RDMA).
     fn tell_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
         if let Some(left_out) = self.lanes.errors.allows(now, ()) {
             tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");
         }
     }
 
-    /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane (a faster path, such as RDMA), only the
-    /// next status response to that peer carries this address.
+    /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane (a faster
+    /// path, such as RDMA), only the next status response to that peer carries this address.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
         match (to, message) {
             (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
@@ -181,9 +185,9 @@ impl PacketService {
         }
     }
 
-    /// Returns the provider of lanes (faster paths, such as RDMA) for a transfer from the peer whose learn port is `learn`. Returns `None`
-    /// unless the packet connection to that peer has a lane. A lane that is still in its handshake counts too, because a replica fetches
-    /// the most data right after it starts.
+    /// Returns the provider of lanes (faster paths, such as RDMA) for a transfer from the peer whose learn
+    /// port is `learn`. Returns `None` unless the packet connection to that peer has a lane. A lane that is
+    /// still in its handshake counts too, because a replica fetches the most data right after it starts.
     pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;

@@ -1,4 +1,5 @@
-//! The providers of a replica's lanes (faster paths to its peers): the application, or the trunks of the process.
+//! The providers of a replica's lanes (faster paths to its peers): the application, or the trunks of the
+//! process.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -27,7 +28,8 @@ impl LaneKind {
         }
     }
 
-    /// Returns whether this replica should offer lanes to its peers. It accepts offers from peers regardless of the result.
+    /// Returns whether this replica should offer lanes to its peers. It accepts offers from peers regardless
+    /// of the result.
     pub(super) fn offers(&self) -> bool {
         match self {
             LaneKind::Given(_) => true,
@@ -35,8 +37,8 @@ impl LaneKind {
         }
     }
 
-    /// Returns whether `connection` may use this kind of lane (a faster path beside its socket). Lanes are unencrypted, so a TLS connection
-    /// may use one only if `Lanes::is_trusted` returns true.
+    /// Returns whether `connection` may use this kind of lane (a faster path beside its socket). Lanes are
+    /// unencrypted, so a TLS connection may use one only if `Lanes::is_trusted` returns true.
     pub(super) fn suits(&self, connection: &Connection) -> bool {
         !connection.has_tls() || matches!(self, LaneKind::Given(lanes) if lanes.is_trusted())
     }

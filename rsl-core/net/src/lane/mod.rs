@@ -1,7 +1,8 @@
 //! Lanes: a second, faster path between two replicas that are connected already, such as RDMA.
 //!
-//! The two replicas exchange their lane addresses in status messages on the existing connection, so legacy replicas never see those
-//! addresses. The packets of the connection then take the lane. When the lane fails, the connection continues without it.
+//! The two replicas exchange their lane addresses in status messages on the existing connection, so legacy
+//! replicas never see those addresses. The packets of the connection then take the lane. When the lane fails,
+//! the connection continues without it.
 //!
 //! | file | job |
 //! |---|---|
@@ -27,7 +28,8 @@ pub(super) use stream::LaneStream;
 
 use crate::wire::LaneAddress;
 
-/// A factory for one kind of lane, which is a faster path beside a TCP connection. For example, the crate `rsl-rdma` provides RDMA lanes.
+/// A factory for one kind of lane, which is a faster path beside a TCP connection. For example, the crate
+/// `rsl-rdma` provides RDMA lanes.
 pub trait Lanes: Debug + Send + Sync {
     /// Creates one end of a lane.
     ///
@@ -41,9 +43,9 @@ pub trait Lanes: Debug + Send + Sync {
 
 /// One end of a lane: a stream of bytes in each direction.
 ///
-/// `read` and `write` never block. After one of them has returned [`WouldBlock`](io::ErrorKind::WouldBlock), the lane's event source
-/// reports an event when it is worth trying again. Any other error means that the lane has failed. The packets that were not
-/// [`confirmed`](Lane::confirmed) are then sent again over TCP.
+/// `read` and `write` never block. After one of them has returned [`WouldBlock`](io::ErrorKind::WouldBlock),
+/// the lane's event source reports an event when it is worth trying again. Any other error means that the
+/// lane has failed. The packets that were not [`confirmed`](Lane::confirmed) are then sent again over TCP.
 pub trait Lane: Debug + Send {
     /// Returns the address of this end, which the remote end needs in order to connect.
     fn address(&self) -> LaneAddress;

@@ -11,7 +11,8 @@ use crate::wire::LaneAddress;
 /// How long a call waits before it checks again whether the transfer was cancelled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A byte stream over a lane (a faster path, such as RDMA). The data travels in length-prefixed pieces, and an empty piece marks the end.
+/// A byte stream over a lane (a faster path, such as RDMA). The data travels in length-prefixed pieces, and
+/// an empty piece marks the end.
 #[derive(Debug)]
 pub(crate) struct LaneStream {
     lane: Box<dyn Lane>,
@@ -49,7 +50,8 @@ impl LaneStream {
         self.lane.connect(peer)
     }
 
-    /// Retries `call` while it returns `WouldBlock`. `check` runs before each attempt, and an error from `check` aborts the wait.
+    /// Retries `call` while it returns `WouldBlock`. `check` runs before each attempt, and an error from
+    /// `check` aborts the wait.
     fn retry<T>(
         &mut self,
         check: &dyn Fn() -> io::Result<()>,
@@ -93,7 +95,8 @@ impl LaneStream {
         self.send(&[], check)?;
         let written = self.written;
         self.retry(check, |lane| {
-            // Write zero bytes to refresh `confirmed`, the count of delivered bytes. The lane updates that count only when it is used.
+            // Write zero bytes to refresh `confirmed`, the count of delivered bytes. The lane updates that
+            // count only when it is used.
             match lane.write(&[]) {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
                 _ => {}

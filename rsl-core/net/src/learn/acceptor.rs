@@ -1,5 +1,5 @@
-//! The accept thread of the learn port. It reads the requests itself, so a silent connection costs a file descriptor
-//! but no thread. It passes complete requests to threads that answer them, those of members first.
+//! The accept thread of the learn port. It reads the requests itself, so a silent connection costs a file
+//! descriptor but no thread. It passes complete requests to threads that answer them, those of members first.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -42,7 +42,8 @@ struct Client {
     since: Instant,
     received: Vec<u8>,
     request: Option<Request>,
-    /// The address of the lane (a faster path, such as RDMA) that the client has offered for the reply, if any.
+    /// The address of the lane (a faster path, such as RDMA) that the client has offered for the reply, if
+    /// any.
     lane: Option<LaneAddress>,
     /// Whether the connection belongs to a member, by its address or by the id in its request.
     is_member: bool,
@@ -99,7 +100,8 @@ pub(super) struct Acceptor {
     source: Arc<dyn LearnSource>,
     shared: Arc<Shared>,
     poller: Poller,
-    /// The shared threads that answer requests, if the acceptor runs on an event loop. Otherwise each answer gets its own thread.
+    /// The shared threads that answer requests, if the acceptor runs on an event loop. Otherwise each answer
+    /// gets its own thread.
     workers: Option<Arc<Workers>>,
     listener: Listener,
     /// The connections that have sent something since they were last read.
@@ -113,7 +115,8 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Opens the learn port. If `host` supplies a shared event loop, that loop polls the sockets. Otherwise [`run`](Self::run) polls them.
+    /// Opens the learn port. If `host` supplies a shared event loop, that loop polls the sockets. Otherwise
+    /// [`run`](Self::run) polls them.
     pub(super) fn listen(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -196,8 +199,8 @@ impl Acceptor {
         let silent =
             self.clients.values().filter(|client| !is_ready(client)).map(|client| client.since).min();
         let late = silent.map(|since| since + self.settings.receive_timeout);
-        // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it ends. If creating a thread has
-        // failed, the acceptor must retry at `serve_after`.
+        // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it
+        // ends. If creating a thread has failed, the acceptor must retry at `serve_after`.
         let retry = self.clients.values().any(is_ready).then_some(self.serve_after);
         let retry = retry.filter(|at| *at > self.now());
         [late, retry, self.listener.deadline(), self.closed_connections.deadline()]
@@ -283,7 +286,8 @@ impl Acceptor {
         }
     }
 
-    /// Logs a connection whose request could not be read. A failed TLS handshake is logged at error level [TLS-31].
+    /// Logs a connection whose request could not be read. A failed TLS handshake is logged at error
+    /// level [TLS-31].
     fn closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
         if matches!(reason, Closed::Tls(_))
             && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
@@ -300,7 +304,8 @@ impl Acceptor {
         }
     }
 
-    /// Closes connections whose request is not complete in time, however many bytes of it have arrived [HARD-102].
+    /// Closes connections whose request is not complete in time, however many bytes of it have
+    /// arrived [HARD-102].
     fn close_silent(&mut self, now: Instant) {
         let timeout = self.settings.receive_timeout;
         let is_late = |client: &Client| client.request.is_none() && client.since + timeout <= now;
@@ -311,8 +316,9 @@ impl Acceptor {
         self.closed_connections.report(now);
     }
 
-    /// Starts a thread for each fully received request, serving members first. A quarter of the threads is reserved for members. If a
-    /// member still finds no free thread, a transfer to a non-member is aborted [HARD-18] [HARD-103].
+    /// Starts a thread for each fully received request, serving members first. A quarter of the threads is
+    /// reserved for members. If a member still finds no free thread, a transfer to a non-member is
+    /// aborted [HARD-18] [HARD-103].
     fn serve(&mut self, now: Instant) {
         let most = self.settings.max_connections;
         while now >= self.serve_after {

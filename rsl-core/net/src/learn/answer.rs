@@ -24,7 +24,8 @@ pub(super) enum Request {
     Tool(admin::Request),
 }
 
-/// The transport for a reply: the client's connection, and optionally a faster lane that the client has offered.
+/// The transport for a reply: the client's connection, and optionally a faster lane that the client has
+/// offered.
 struct Way<'a> {
     stream: &'a TcpStream,
     tls: Option<&'a mut Session>,
@@ -32,7 +33,8 @@ struct Way<'a> {
 }
 
 impl Way<'_> {
-    /// Accepts the lane (a faster path, such as RDMA) that the client has offered, if this replica supports that kind of lane.
+    /// Accepts the lane (a faster path, such as RDMA) that the client has offered, if this replica supports
+    /// that kind of lane.
     fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, patience: Duration) -> io::Result<()> {
         if self.tls.is_some() && !lanes.is_trusted() {
             return Ok(());
@@ -45,7 +47,8 @@ impl Way<'_> {
             }
         };
         send(self.stream, self.tls.as_deref_mut(), &lane_trailer(&lane.address()))?;
-        // Wait until the client is ready. It signals that by sending an end marker over the lane, and sends nothing else.
+        // Wait until the client is ready. It signals that by sending an end marker over the lane, and sends
+        // nothing else.
         lane.read(&mut [0], &|| is_open(self.stream))?;
         self.lane = Some(lane);
         Ok(())
@@ -75,7 +78,8 @@ fn is_open(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// Answers the request on one connection. The client may have offered a lane (a faster path, such as RDMA) for the reply.
+/// Answers the request on one connection. The client may have offered a lane (a faster path, such as RDMA)
+/// for the reply.
 pub(super) fn answer(
     stream: &TcpStream,
     mut tls: Option<&mut Session>,
@@ -135,8 +139,8 @@ pub(super) fn answer(
     let sent = into.sent;
     way.finish()?;
     tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
-    // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy client would then drop the last
-    // bytes [TLS-26].
+    // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy
+    // client would then drop the last bytes [TLS-26].
     stream.shutdown(Shutdown::Write)
 }
 

@@ -21,7 +21,8 @@ use crate::wire::{
     may_be_lane_trailer, offer_lane, read_lane_trailer,
 };
 
-/// The base time limit for an answer. The limit grows by one second for every [`MIN_RATE`] bytes received [HARD-364].
+/// The base time limit for an answer. The limit grows by one second for every [`MIN_RATE`] bytes
+/// received [HARD-364].
 const GRACE: Duration = Duration::from_secs(60);
 /// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be much faster.
 const MIN_RATE: u64 = 4 * 1024;
@@ -70,7 +71,8 @@ pub enum LearnError {
         /// The reason.
         error: DecodeError,
     },
-    /// The server closed the connection without a complete answer. It may be relinquishing leadership [WIRE-34].
+    /// The server closed the connection without a complete answer. It may be relinquishing
+    /// leadership [WIRE-34].
     #[error("learn port {}: no answer", real(*.0))]
     NoAnswer(SocketAddrV4),
     /// The answer is not a StatusResponse.
@@ -78,8 +80,8 @@ pub enum LearnError {
     UnexpectedAnswer(SocketAddrV4),
 }
 
-/// A handle for cancelling a transfer from another thread. Cancelling makes the transfer's connection or read fail at once. Clones of the
-/// handle cancel the same transfer.
+/// A handle for cancelling a transfer from another thread. Cancelling makes the transfer's connection or read
+/// fail at once. Clones of the handle cancel the same transfer.
 #[derive(Clone, Debug, Default)]
 pub struct LearnCanceller(Arc<Mutex<Cancel>>);
 
@@ -165,7 +167,8 @@ pub struct LearnStream {
 /// Whether the answer arrives over a `Lane`, a faster path that the client can offer to the server.
 #[derive(Debug)]
 enum Offer {
-    /// The answer arrives over the socket, not over a `Lane`. The field holds the bytes of the answer that were already read.
+    /// The answer arrives over the socket, not over a `Lane`. The field holds the bytes of the answer that
+    /// were already read.
     None(Vec<u8>),
     /// The client has offered a lane (a faster path, such as RDMA), and waits for the server's reply.
     Offered(Box<LaneStream>),
@@ -186,8 +189,8 @@ impl LearnStream {
         self.has_timed_out
     }
 
-    /// Checks that the server's TLS certificate identifies it as `member`, and returns the stream if so. Without TLS, the check always
-    /// passes.
+    /// Checks that the server's TLS certificate identifies it as `member`, and returns the stream if so.
+    /// Without TLS, the check always passes.
     pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
         if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {
             return Err(LearnError::Io { server, error: not_named(member) });
@@ -203,8 +206,8 @@ impl LearnStream {
         }
     }
 
-    /// Reads the start of the reply, which shows whether the server has agreed to use the lane (a faster path, such as RDMA) that the
-    /// client offered.
+    /// Reads the start of the reply, which shows whether the server has agreed to use the lane (a faster
+    /// path, such as RDMA) that the client offered.
     fn settle(&mut self) -> io::Result<()> {
         let mut start = [0; LANE_TRAILER];
         let mut filled = 0;
@@ -264,8 +267,8 @@ impl Read for LearnStream {
     }
 }
 
-/// Connects to a learn port, sends one request and returns the stream of the answer [WIRE-31] [WIRE-41]. The socket
-/// is not bound to a local address [WIRE-5]. Uses the TLS settings of the process.
+/// Connects to a learn port, sends one request and returns the stream of the answer [WIRE-31] [WIRE-41]. The
+/// socket is not bound to a local address [WIRE-5]. Uses the TLS settings of the process.
 ///
 /// # Errors
 /// When the request cannot be encoded, or the server does not answer within the timeouts.
@@ -292,8 +295,8 @@ pub fn open_with(
     open_through(server, request, timeouts, canceller, tls, None)
 }
 
-/// Like [`open_with`], but offers the server a lane (a faster path, such as RDMA) from `lanes`. If the server accepts, the reply arrives
-/// over that lane.
+/// Like [`open_with`], but offers the server a lane (a faster path, such as RDMA) from `lanes`. If the server
+/// accepts, the reply arrives over that lane.
 pub fn open_through(
     server: SocketAddrV4,
     request: &Message,
@@ -370,8 +373,8 @@ fn send_on(mut socket: impl Read + Write, tls: Option<&mut Session>, mut bytes: 
     Ok(())
 }
 
-/// Asks a replica for its status. `query` is a `StatusQuery` in the caller's protocol version. The answer uses the replica's protocol
-/// version and contains the replica's member id [WIRE-34].
+/// Asks a replica for its status. `query` is a `StatusQuery` in the caller's protocol version. The answer
+/// uses the replica's protocol version and contains the replica's member id [WIRE-34].
 ///
 /// # Errors
 /// When no answer arrives within the timeouts, or the answer is not a StatusResponse.
@@ -430,7 +433,8 @@ pub fn status_with(
     }
 }
 
-/// Whether a call on a blocking socket has timed out. The error for a timeout differs between operating systems.
+/// Whether a call on a blocking socket has timed out. The error for a timeout differs between operating
+/// systems.
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

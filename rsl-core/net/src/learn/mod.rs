@@ -1,7 +1,7 @@
 //! The learn port: each connection carries one request and its answer, and is then closed [WIRE-31] [XFER-1].
 //!
-//! One thread accepts connections and reads the requests. A limited number of threads with blocking sockets and timeouts
-//! answers them. A client runs on the thread that calls it.
+//! One thread accepts connections and reads the requests. A limited number of threads with blocking sockets
+//! and timeouts answers them. A client runs on the thread that calls it.
 //!
 //! | file | job |
 //! |---|---|

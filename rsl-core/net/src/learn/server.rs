@@ -39,17 +39,19 @@ pub struct LearnSettings {
     pub receive_timeout: Duration,
     /// The timeout for a send without progress [WIRE-41]. Legacy: m_sendTimeoutSec.
     pub send_timeout: Duration,
-    /// The number of requests that are answered at the same time, each on a thread. Further requests wait, and those
-    /// of members are answered first [HARD-18] [HARD-103].
+    /// The number of requests that are answered at the same time, each on a thread. Further requests wait,
+    /// and those of members are answered first [HARD-18] [HARD-103].
     pub max_connections: usize,
-    /// The base time limit of a transfer. The limit grows by one second for every `min_rate` bytes sent [HARD-18].
+    /// The base time limit of a transfer. The limit grows by one second for every `min_rate` bytes
+    /// sent [HARD-18].
     pub grace: Duration,
     /// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be faster.
     pub min_rate: u64,
 }
 
 impl LearnSettings {
-    /// Creates settings for `address` with the legacy library's defaults, plus limits that the legacy library lacks.
+    /// Creates settings for `address` with the legacy library's defaults, plus limits that the legacy library
+    /// lacks.
     #[must_use]
     pub fn new(address: SocketAddrV4) -> LearnSettings {
         LearnSettings {
@@ -71,20 +73,23 @@ pub struct Segment {
     pub file: File,
     /// The offset of the first byte.
     pub offset: u64,
-    /// The number of bytes to send. The segment ends with the last committed log record, or at the end of the file [HARD-61].
+    /// The number of bytes to send. The segment ends with the last committed log record, or at the end of the
+    /// file [HARD-61].
     pub length: u64,
 }
 
-/// Supplies the data with which the learn server answers requests. Several server threads may call it at the same time. An implementation
-/// must ignore the member id, configuration number and ballot of a request [WIRE-33].
+/// Supplies the data with which the learn server answers requests. Several server threads may call it at the
+/// same time. An implementation must ignore the member id, configuration number and ballot of a
+/// request [WIRE-33].
 pub trait LearnSource: Send + Sync + 'static {
-    /// Returns the `StatusResponse`, encoded in this replica's protocol version. While the replica relinquishes leadership, the result is
-    /// `None` and no answer is sent [WIRE-34].
+    /// Returns the `StatusResponse`, encoded in this replica's protocol version. While the replica
+    /// relinquishes leadership, the result is `None` and no answer is sent [WIRE-34].
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
 
-    /// Returns the log segments to send, from `decree` to the end of the last log file that the replica serves. They start in the oldest
-    /// served file that contains `decree`. If that file has several entries for `decree`, they start at the last one. The result is empty
-    /// if no served file contains `decree` [WIRE-35].
+    /// Returns the log segments to send, from `decree` to the end of the last log file that the replica
+    /// serves. They start in the oldest served file that contains `decree`. If that file has several entries
+    /// for `decree`, they start at the last one. The result is empty if no served file contains
+    /// `decree` [WIRE-35].
     fn votes(&self, _decree: Decree) -> Vec<Segment> {
         Vec::new()
     }
@@ -118,12 +123,14 @@ pub trait LearnSource: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns whether to serve this FetchVotes or FetchCheckpoint request. By default, all requests are served.
+    /// Returns whether to serve this FetchVotes or FetchCheckpoint request. By default, all requests are
+    /// served.
     fn serves(&self, _request: &Header) -> bool {
         true
     }
 
-    /// Writes the answer to the request of a tool, and any data after the answer. By default nothing is written.
+    /// Writes the answer to the request of a tool, and any data after the answer. By default nothing is
+    /// written.
     ///
     /// # Errors
     /// When the connection fails, or the data after the answer cannot be completed.
@@ -136,8 +143,8 @@ pub trait LearnSource: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Like [`administer`](Self::administer), but also receives a description of the sender for logging. The default implementation calls
-    /// `administer`.
+    /// Like [`administer`](Self::administer), but also receives a description of the sender for logging. The
+    /// default implementation calls `administer`.
     ///
     /// # Errors
     /// Like [`administer`](Self::administer).
@@ -150,7 +157,8 @@ pub trait LearnSource: Send + Sync + 'static {
         self.administer(request, sender.caller, into)
     }
 
-    /// Returns the members of the configuration with their addresses. Requests from these members are served first [HARD-103].
+    /// Returns the members of the configuration with their addresses. Requests from these members are served
+    /// first [HARD-103].
     fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
         Vec::new()
     }
@@ -160,7 +168,8 @@ pub trait LearnSource: Send + Sync + 'static {
         Tls::process()
     }
 
-    /// The kind of lane (a faster path, such as RDMA) that the server accepts from learners. By default it accepts none.
+    /// The kind of lane (a faster path, such as RDMA) that the server accepts from learners. By default it
+    /// accepts none.
     fn lanes(&self) -> Option<Arc<dyn Lanes>> {
         None
     }
@@ -232,8 +241,8 @@ pub(super) struct Served {
 }
 
 impl LearnServer {
-    /// Binds the learn port and starts the accept thread. The call blocks while it retries a failed bind, and setting `stop` ends the
-    /// retries.
+    /// Binds the learn port and starts the accept thread. The call blocks while it retries a failed bind, and
+    /// setting `stop` ends the retries.
     ///
     /// # Errors
     /// When the listener or the thread cannot be created.
@@ -245,8 +254,8 @@ impl LearnServer {
         LearnServer::start_at(settings, source, None, stop)
     }
 
-    /// Like [`start`](Self::start). If `host` supplies an event loop and worker threads, the loop accepts the connections, and the workers
-    /// answer the requests.
+    /// Like [`start`](Self::start). If `host` supplies an event loop and worker threads, the loop accepts the
+    /// connections, and the workers answer the requests.
     pub fn start_at(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -267,7 +276,8 @@ impl LearnServer {
         Ok(LearnServer { address, shared, acceptor })
     }
 
-    /// Returns the address of the listener. If the configured port is 0, the result holds the port that the system has assigned.
+    /// Returns the address of the listener. If the configured port is 0, the result holds the port that the
+    /// system has assigned.
     #[must_use]
     pub fn local_address(&self) -> SocketAddrV4 {
         self.address
@@ -295,8 +305,8 @@ impl Drop for LearnServer {
         }
         let mut served = self.shared.served.lock();
         for served in served.values() {
-            // This ends the reads and writes of the thread that answers. An error means that the connection is
-            // already closed.
+            // This ends the reads and writes of the thread that answers. An error means that the connection
+            // is already closed.
             drop(served.stream.shutdown(Shutdown::Both));
         }
         let end = Instant::now() + STOP_TIMEOUT;
@@ -304,7 +314,8 @@ impl Drop for LearnServer {
         let have_ended = served.is_empty();
         drop(served);
         if have_ended {
-            // Errors from `join` can be ignored, because a thread that panicked has already reported the panic to the `LearnSource`.
+            // Errors from `join` can be ignored, because a thread that panicked has already reported the
+            // panic to the `LearnSource`.
             for thread in std::mem::take(&mut *self.shared.threads.lock()) {
                 drop(thread.join());
             }
@@ -329,7 +340,8 @@ impl Shared {
     }
 }
 
-/// A guard for a connection that is being served. Dropping the guard frees the connection's slot, even if its thread panics.
+/// A guard for a connection that is being served. Dropping the guard frees the connection's slot, even if its
+/// thread panics.
 pub(super) struct Slot {
     pub(super) shared: Arc<Shared>,
     pub(super) number: u64,
@@ -343,8 +355,8 @@ impl Drop for Slot {
     }
 }
 
-/// Runs `body` on one of the shared `workers`, or on a new thread if there are none. The thread drops its references to `source` before it
-/// drops `last`.
+/// Runs `body` on one of the shared `workers`, or on a new thread if there are none. The thread drops its
+/// references to `source` before it drops `last`.
 pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     workers: Option<&Arc<Workers>>,
@@ -365,8 +377,8 @@ pub(super) fn run_answer(
     }
 }
 
-/// Runs `body` on a new thread. The thread drops `source` first and `last` afterwards. The order matters because any reference to `source`
-/// keeps the member directory locked.
+/// Runs `body` on a new thread. The thread drops `source` first and `last` afterwards. The order matters
+/// because any reference to `source` keeps the member directory locked.
 pub(crate) fn spawn(
     name: &'static str,
     source: Arc<dyn LearnSource>,

@@ -110,8 +110,8 @@ fn fetch(server: &LearnServer, request: &Message) -> io::Result<Vec<u8>> {
     stream.read_to_end(&mut bytes).map(|_| bytes)
 }
 
-/// Sends raw bytes and returns the answer and its duration. A reset counts as a close. Fails if the server does not
-/// close the connection in time.
+/// Sends raw bytes and returns the answer and its duration. A reset counts as a close. Fails if the server
+/// does not close the connection in time.
 fn raw(server: &LearnServer, bytes: &[u8]) -> (Vec<u8>, Duration) {
     let started = Instant::now();
     let mut stream = TcpStream::connect(server.local_address()).unwrap();
@@ -125,9 +125,9 @@ fn raw(server: &LearnServer, bytes: &[u8]) -> (Vec<u8>, Duration) {
     (answer, started.elapsed())
 }
 
-/// The server answers a query of any version and sender with one StatusResponse in its own version, then closes the
-/// connection. It does not answer while it relinquishes leadership [WIRE-31] [WIRE-33] [WIRE-34] [WIRE-38] [WIRE-107]
-/// [XFER-1] [XFER-2] [XFER-6].
+/// The server answers a query of any version and sender with one StatusResponse in its own version, then
+/// closes the connection. It does not answer while it relinquishes
+/// leadership [WIRE-31] [WIRE-33] [WIRE-34] [WIRE-38] [WIRE-107] [XFER-1] [XFER-2] [XFER-6].
 #[test]
 fn a_status_query_is_answered_in_the_servers_version() {
     let (server, source) = serve(settings(1), Source::default());
@@ -146,9 +146,9 @@ fn a_status_query_is_answered_in_the_servers_version() {
     assert!(matches!(status(server.local_address(), &query, timeouts()), Err(LearnError::NoAnswer(_))));
 }
 
-/// The server sends the segments one after the other without a separator, from the offset to the given length, not to
-/// the end of the file. Without segments it sends nothing. It ignores a wrong message checksum of the request
-/// [WIRE-81] [WIRE-35] [HARD-61] [XFER-3].
+/// The server sends the segments one after the other without a separator, from the offset to the given
+/// length, not to the end of the file. Without segments it sends nothing. It ignores a wrong message checksum
+/// of the request [WIRE-81] [WIRE-35] [HARD-61] [XFER-3].
 #[test]
 fn votes_are_sent_as_they_lie_in_the_logs() {
     let (first, second) = (vec![1; 300_000], vec![2; 512]);
@@ -172,8 +172,9 @@ fn only_the_current_checkpoint_is_sent() {
     assert!(fetch(&server, &Message::FetchCheckpoint(header(4))).unwrap().is_empty());
 }
 
-/// The server closes the connection without an answer for any other request: other ids, impossible versions and
-/// lengths, invalid headers, packets, and lengths below the header size [WIRE-32] [HARD-17] [HARD-359] [XFER-1].
+/// The server closes the connection without an answer for any other request: other ids, impossible versions
+/// and lengths, invalid headers, packets, and lengths below the header
+/// size [WIRE-32] [HARD-17] [HARD-359] [XFER-1].
 #[test]
 fn everything_else_is_closed_without_an_answer() {
     let logs = vec![(u64::MAX, vec![1; 512])];
@@ -208,8 +209,8 @@ fn everything_else_is_closed_without_an_answer() {
     }
 }
 
-/// The server closes a connection after the receive timeout if its request stops arriving or arrives too slowly
-/// [WIRE-41] [HARD-18] [HARD-102].
+/// The server closes a connection after the receive timeout if its request stops arriving or arrives too
+/// slowly [WIRE-41] [HARD-18] [HARD-102].
 #[test]
 fn slow_requests_are_given_up() {
     let mut settings = settings(5);
@@ -230,8 +231,8 @@ fn slow_requests_are_given_up() {
     assert!(sent < request.len(), "the receive timeout is over before byte {sent}");
 }
 
-/// The server closes a connection after the send timeout if the receiver does not read. If the receiver reads too
-/// slowly, it closes the connection when the time limit of the transfer expires [WIRE-41] [HARD-18].
+/// The server closes a connection after the send timeout if the receiver does not read. If the receiver reads
+/// too slowly, it closes the connection when the time limit of the transfer expires [WIRE-41] [HARD-18].
 #[test]
 fn slow_receivers_are_given_up() {
     let short = Duration::from_millis(200);
@@ -262,8 +263,8 @@ fn slow_receivers_are_given_up() {
     }
 }
 
-/// Requests a checkpoint that is larger than the buffers of a connection, and reads its first bytes. A server thread
-/// stays busy until the stream is dropped.
+/// Requests a checkpoint that is larger than the buffers of a connection, and reads its first bytes. A server
+/// thread stays busy until the stream is dropped.
 fn held(server: &LearnServer, member: u64) -> LearnStream {
     let header = Header { member: MemberId::from_number(member), ..header(5) };
     let request = Message::FetchCheckpoint(header);
@@ -306,8 +307,8 @@ fn stopping_ends_every_transfer() {
     assert!(rest.len() < 40 << 20);
 }
 
-/// A test server that accepts one connection and passes it to `work`. No other test uses its address, so nothing
-/// listens there afterwards.
+/// A test server that accepts one connection and passes it to `work`. No other test uses its address, so
+/// nothing listens there afterwards.
 fn fake(work: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddrV4, std::thread::JoinHandle<()>) {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let ip = Ipv4Addr::new(127, 0, 2, NEXT.fetch_add(1, Ordering::Relaxed));
@@ -321,8 +322,8 @@ fn silent(mut stream: TcpStream) {
     drop(stream.read_to_end(&mut Vec::new()));
 }
 
-/// The client sends exactly the message, and its length field is correct (W-14 of wire.md). Its socket is not bound
-/// to the replica's address [WIRE-5] [WIRE-31].
+/// The client sends exactly the message, and its length field is correct (W-14 of wire.md). Its socket is not
+/// bound to the replica's address [WIRE-5] [WIRE-31].
 #[test]
 fn the_client_sends_one_bare_message() {
     let (sender, receiver) = std::sync::mpsc::channel();
@@ -344,8 +345,8 @@ fn the_client_sends_one_bare_message() {
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);
 }
 
-/// Every wait of the client is limited, both for a silent server and for a refused connection. A cancelled transfer
-/// ends at once with an error [WIRE-41] [HARD-20] [HARD-364].
+/// Every wait of the client is limited, both for a silent server and for a refused connection. A cancelled
+/// transfer ends at once with an error [WIRE-41] [HARD-20] [HARD-364].
 #[test]
 fn clients_do_not_wait_for_ever() {
     let request = Message::FetchVotes(header(1));
@@ -376,8 +377,8 @@ fn clients_do_not_wait_for_ever() {
     thread.join().unwrap();
 }
 
-/// The client gives up on a server that sends single bytes slowly, although each read makes progress. It accepts one
-/// that is fast enough [HARD-364].
+/// The client gives up on a server that sends single bytes slowly, although each read makes progress. It
+/// accepts one that is fast enough [HARD-364].
 #[test]
 fn a_dripping_server_is_given_up() {
     let (address, thread) = fake(|mut stream| {
@@ -422,8 +423,8 @@ fn bad_status_answers_are_errors() {
     }
 }
 
-/// The learn port listens on the configured address, and fails if another socket already listens there [WIRE-2]
-/// [WIRE-6] [WIRE-15].
+/// The learn port listens on the configured address, and fails if another socket already listens
+/// there [WIRE-2] [WIRE-6] [WIRE-15].
 #[test]
 fn the_learn_port_is_not_shared() {
     let (server, source) = serve(settings(9), Source::default());

@@ -1,5 +1,5 @@
-//! The time limit of a transfer. It starts at a fixed value and grows with the bytes transferred. This enforces a minimum rate, so that a
-//! slow client cannot occupy a thread forever.
+//! The time limit of a transfer. It starts at a fixed value and grows with the bytes transferred. This
+//! enforces a minimum rate, so that a slow client cannot occupy a thread forever.
 
 use std::time::{Duration, Instant};
 

@@ -7,8 +7,8 @@ fn quick(attempts: u32, pause: u64) -> BindRetry {
     BindRetry { attempts, pause: Duration::from_millis(pause) }
 }
 
-/// Listening is retried the configured number of times. It succeeds when the port becomes free and ends early when
-/// the replica stops. Two services never share a port. The defaults match legacy [WIRE-6] [WIRE-15].
+/// Listening is retried the configured number of times. It succeeds when the port becomes free and ends early
+/// when the replica stops. Two services never share a port. The defaults match legacy [WIRE-6] [WIRE-15].
 #[test]
 fn binding_is_retried() {
     assert_eq!(BindRetry::PACKETS, quick(60, 5000));
@@ -60,8 +60,8 @@ fn address_zero_listens_everywhere() {
     accept(&mut host, &peer);
 }
 
-/// The length in a packet header alone uses no memory. Above the total limit, the connection that holds the most is
-/// closed, one of a non-member before one of a peer [HARD-1].
+/// The length in a packet header alone uses no memory. Above the total limit, the connection that holds the
+/// most is closed, one of a non-member before one of a peer [HARD-1].
 #[test]
 fn memory_follows_the_bytes_received() {
     let mut settings = NetSettings::new(SocketAddrV4::new(ip(35), 0));
@@ -91,9 +91,9 @@ fn memory_follows_the_bytes_received() {
     closes(&mut host, &mut three);
 }
 
-/// The number of connections is limited. The non-member's connection that was silent longest is closed first. If only
-/// peers are left, the one that was silent longest is closed, because a network failure can hide the end of many
-/// connections [HARD-1] [HARD-103].
+/// The number of connections is limited. The non-member's connection that was silent longest is closed first.
+/// If only peers are left, the one that was silent longest is closed, because a network failure can hide the
+/// end of many connections [HARD-1] [HARD-103].
 #[test]
 fn connections_are_bounded() {
     let mut settings = NetSettings::new(SocketAddrV4::new(ip(37), 0));
@@ -118,8 +118,8 @@ fn connections_are_bounded() {
     assert!(stays_open(&mut host, &mut once_more));
 }
 
-/// A connection is closed if it never sends anything or if its packet arrives too slowly, even if it is a member's.
-/// After a complete packet it may stay silent [HARD-102].
+/// A connection is closed if it never sends anything or if its packet arrives too slowly, even if it is a
+/// member's. After a complete packet it may stay silent [HARD-102].
 #[test]
 fn silent_and_dripping_connections_are_closed() {
     let mut host = Host::start(ip(44));
@@ -143,8 +143,8 @@ fn silent_and_dripping_connections_are_closed() {
     closes(&mut host, &mut idle);
 }
 
-/// The connections of non-members are limited per address. Those of peers are not, and they need not wait for others
-/// [HARD-103].
+/// The connections of non-members are limited per address. Those of peers are not, and they need not wait for
+/// others [HARD-103].
 #[test]
 fn strangers_leave_room_for_members() {
     let mut host = Host::start(ip(45));
@@ -158,7 +158,8 @@ fn strangers_leave_room_for_members() {
     drop(non_members);
 }
 
-/// The limits apply to the whole packet. A packet above the alert size is processed [WIRE-50] [WIRE-51] [HARD-2].
+/// The limits apply to the whole packet. A packet above the alert size is
+/// processed [WIRE-50] [WIRE-51] [HARD-2].
 #[test]
 fn limits_count_the_whole_packet() {
     let mut settings = NetSettings::new(SocketAddrV4::new(ip(39), 0));
@@ -176,8 +177,8 @@ fn limits_count_the_whole_packet() {
     assert_eq!(host.decrees(0), [1, 2]);
 }
 
-/// The limit can be raised for a vote that is already in the log, on old and new connections. It is never lowered
-/// [HARD-558].
+/// The limit can be raised for a vote that is already in the log, on old and new connections. It is never
+/// lowered [HARD-558].
 #[test]
 fn the_limit_can_be_raised() {
     let mut settings = NetSettings::new(SocketAddrV4::new(ip(43), 0));
@@ -219,7 +220,8 @@ fn quiet_connections_are_looked_at_every_100_ms() {
     assert_eq!(looks, [true, false, false, true, false, true]);
 }
 
-/// If accepting fails, the service tries again after a pause, without using the processor meanwhile [HARD-19].
+/// If accepting fails, the service tries again after a pause, without using the processor
+/// meanwhile [HARD-19].
 #[test]
 fn accepting_is_not_tried_without_pause() {
     let mut host = Host::start(ip(40));

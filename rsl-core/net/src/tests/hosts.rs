@@ -57,7 +57,8 @@ fn a_name_with_several_addresses_is_called_and_transfers_stay_at_the_one_in_use(
     crate::learn::open(first, &query(1), timeouts, &canceller).unwrap_err();
 }
 
-/// Only TLS and the setting together do that. The proxy's address then has the connection limits of a member's [HARD-104].
+/// Only TLS and the setting together do that. The proxy's address then has the connection limits of a
+/// member's [HARD-104].
 #[test]
 fn a_certificate_can_replace_the_address() {
     let own = Authority::new("root").issue("own");

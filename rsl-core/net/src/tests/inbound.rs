@@ -1,10 +1,12 @@
-//! Connections that peers opened: what closes them, which messages are dropped, and which connection answers use.
+//! Connections that peers opened: what closes them, which messages are dropped, and which connection answers
+//! use.
 
 use super::*;
 use crate::connection::Closed;
 use crate::wire::{Bootstrap, Join, LogRange, Prepare, PrepareAccepted, StatusResponse};
 
-/// Sends `bytes` from a new client. Returns whether its connection was closed, and the decrees that were delivered.
+/// Sends `bytes` from a new client. Returns whether its connection was closed, and the decrees that were
+/// delivered.
 fn reaction(host: &mut Host, bytes: &[u8]) -> (bool, Vec<u64>) {
     host.messages.clear();
     let before = host.net.stats();
@@ -43,8 +45,8 @@ fn a_malformed_packet_closes_the_connection() {
     assert_eq!(reaction(&mut host, &claims(limit)), (false, vec![]), "the largest size is waited for");
 }
 
-/// A malformed message in a valid packet is dropped, and the connection stays open. Extra bytes after a message are
-/// ignored [WIRE-12] [WIRE-18] [WIRE-52] [PROTO-36] [SCN-49].
+/// A malformed message in a valid packet is dropped, and the connection stays open. Extra bytes after a
+/// message are ignored [WIRE-12] [WIRE-18] [WIRE-52] [PROTO-36] [SCN-49].
 #[test]
 fn a_malformed_message_is_dropped_alone() {
     let mut host = Host::start(ip(12));
@@ -98,8 +100,8 @@ fn packets_may_be_split_and_coalesced() {
     assert_eq!(host.decrees(4), [1, 2, 3, 1]);
 }
 
-/// An inbound connection accepts every valid message, answers too, in the order of arrival [WIRE-99] [WIRE-11]
-/// [PROTO-35].
+/// An inbound connection accepts every valid message, answers too, in the order of
+/// arrival [WIRE-99] [WIRE-11] [PROTO-35].
 #[test]
 fn an_inbound_connection_carries_every_message() {
     let mut host = Host::start(ip(14));
@@ -137,7 +139,8 @@ fn an_inbound_connection_carries_every_message() {
     assert_eq!(origin.address, v4(stream.local_addr().unwrap()));
 }
 
-/// If the peer closes its direction, both directions end. Unwritten answers are lost [WIRE-17] [WIRE-19] [WIRE-27].
+/// If the peer closes its direction, both directions end. Unwritten answers are
+/// lost [WIRE-17] [WIRE-19] [WIRE-27].
 #[test]
 fn a_half_close_closes_both_directions() {
     let mut host = Host::start(ip(15));
@@ -175,8 +178,8 @@ fn an_end_behind_the_last_bytes_is_noticed() {
     assert_eq!(host.decrees(2), [1, 2]);
 }
 
-/// An answer uses the connection of its question. If that is closed, the answer is dropped, even if the same host has
-/// another connection [WIRE-8] [WIRE-9] [PROTO-38].
+/// An answer uses the connection of its question. If that is closed, the answer is dropped, even if the same
+/// host has another connection [WIRE-8] [WIRE-9] [PROTO-38].
 #[test]
 fn answers_go_back_on_the_same_connection_or_nowhere() {
     let mut host = Host::start(ip(16));
@@ -266,8 +269,8 @@ fn a_late_answer_is_dropped_and_the_connection_kept() {
     assert_eq!(host.net.stats().inbound, 1);
 }
 
-/// In both directions there are keep-alive probes, but no idle timeout, no Nagle delay and no lingering [WIRE-14] [WIRE-15]
-/// [PROTO-40].
+/// In both directions there are keep-alive probes, but no idle timeout, no Nagle delay and no
+/// lingering [WIRE-14] [WIRE-15] [PROTO-40].
 #[test]
 fn connections_stay_open_and_undelayed() {
     let mut host = Host::start(ip(21));

@@ -120,7 +120,8 @@ fn pair_with(last: u8, lanes: [Option<Sockets>; 2], tls: Option<[crate::tls::Tls
     })
 }
 
-/// After the first packets, a connection uses its lane. Packets of all sizes arrive whole, and answers come back on it.
+/// After the first packets, a connection uses its lane. Packets of all sizes arrive whole, and answers come
+/// back on it.
 #[test]
 fn packets_take_the_lane() {
     let lanes = Sockets::default();
@@ -137,8 +138,8 @@ fn packets_take_the_lane() {
     assert!(sent.load(Ordering::Relaxed) - before > BIG);
 }
 
-/// When the lane fails, in the middle of a packet too, the connection continues without it, and sends again what may not have
-/// arrived. The peer is not reported as unreachable.
+/// When the lane fails, in the middle of a packet too, the connection continues without it, and sends again
+/// what may not have arrived. The peer is not reported as unreachable.
 #[test]
 fn a_failed_lane_is_left() {
     let lanes = Sockets::default();

@@ -1,5 +1,5 @@
-//! Tests of the packet service over loopback sockets. The other side is a plain std socket or a second service. Every
-//! wait is limited.
+//! Tests of the packet service over loopback sockets. The other side is a plain std socket or a second
+//! service. Every wait is limited.
 
 mod bounds;
 pub(crate) mod forwarding;

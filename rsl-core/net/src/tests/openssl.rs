@@ -1,5 +1,5 @@
-//! An independent TLS 1.2 implementation at the other end, as legacy replicas have one: `openssl s_client` and `s_server`
-//! with RSA and ECDSA certificates, on both ports.
+//! An independent TLS 1.2 implementation at the other end, as legacy replicas have one: `openssl s_client`
+//! and `s_server` with RSA and ECDSA certificates, on both ports.
 
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;

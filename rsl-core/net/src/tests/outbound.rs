@@ -8,8 +8,8 @@ fn health(host: &Host) -> PeerHealth {
     host.net.health()[0]
 }
 
-/// The first packet opens the connection from the replica's own address. There is one connection per address, and it
-/// carries the packets in order [WIRE-3] [WIRE-7] [WIRE-13] [WIRE-14] [WIRE-21] [PROTO-39] [PROTO-40].
+/// The first packet opens the connection from the replica's own address. There is one connection per address,
+/// and it carries the packets in order [WIRE-3] [WIRE-7] [WIRE-13] [WIRE-14] [WIRE-21] [PROTO-39] [PROTO-40].
 #[test]
 fn one_connection_per_address_opened_when_needed() {
     let mut host = Host::start(ip(51));
@@ -36,8 +36,8 @@ fn one_connection_per_address_opened_when_needed() {
     assert_eq!(host.net.stats().connected, 1);
 }
 
-/// After a break, the service sends all incomplete packets again over a new connection, in order and from the first
-/// byte. It does not repeat completed packets [WIRE-25] [WIRE-26].
+/// After a break, the service sends all incomplete packets again over a new connection, in order and from the
+/// first byte. It does not repeat completed packets [WIRE-25] [WIRE-26].
 #[test]
 fn an_interrupted_packet_is_sent_again_from_its_first_byte() {
     let mut host = Host::start(ip(53));
@@ -98,7 +98,8 @@ fn what_a_member_has_announced_leaves_with_it() {
     assert!(host.net.reception.features(address).is_none() && host.net.outbound.get(address).is_none());
 }
 
-/// Secondaries send each other reports only over links that are connected, and have nothing else to say after a restart [V7-27].
+/// Secondaries send each other reports only over links that are connected, and have nothing else to say after
+/// a restart [V7-27].
 #[test]
 fn a_greeting_alone_makes_a_link_connected_again() {
     let mut host = Host::start(ip(243));
@@ -129,8 +130,8 @@ fn a_greeting_alone_makes_a_link_connected_again() {
     assert_eq!(host.net.links()[0].unsent, 0);
 }
 
-/// If there is something to send, the service tries to connect every 20 ms until it succeeds. Otherwise it never
-/// tries [WIRE-26].
+/// If there is something to send, the service tries to connect every 20 ms until it succeeds. Otherwise it
+/// never tries [WIRE-26].
 #[test]
 fn connecting_is_retried_while_something_waits() {
     let mut host = Host::start(ip(55));
@@ -200,9 +201,9 @@ fn a_peer_that_closes_at_once_is_not_stormed() {
     assert_eq!(host.net.links()[0].unsent, 1);
 }
 
-/// A packet that is not written in time closes the connection. The other packets are dropped too, and all of this
-/// counts as one failure. Three consecutive failures mark the peer failed. A successful send makes it healthy
-/// [WIRE-17] [WIRE-23] [WIRE-24] [WIRE-29] [PROTO-107] [SCN-50].
+/// A packet that is not written in time closes the connection. The other packets are dropped too, and all of
+/// this counts as one failure. Three consecutive failures mark the peer failed. A successful send makes it
+/// healthy [WIRE-17] [WIRE-23] [WIRE-24] [WIRE-29] [PROTO-107] [SCN-50].
 #[test]
 fn a_timeout_closes_the_connection_and_counts_as_failure() {
     let mut host = Host::start(ip(59));
@@ -234,8 +235,8 @@ fn a_timeout_closes_the_connection_and_counts_as_failure() {
     assert_eq!((health(&host).failed_at, health(&host).consecutive_failures), (None, 0));
 }
 
-/// A peer gets at most the allowed number of waiting packets, and none without an address. The other peers get theirs
-/// [WIRE-28] [PROTO-105] [WIRE-4].
+/// A peer gets at most the allowed number of waiting packets, and none without an address. The other peers
+/// get theirs [WIRE-28] [PROTO-105] [WIRE-4].
 #[test]
 fn busy_and_unresolved_peers_are_left_out() {
     let mut host = Host::start(ip(61));
@@ -256,7 +257,8 @@ fn busy_and_unresolved_peers_are_left_out() {
     assert_eq!(host.net.stats().requests_skipped, 5 + 15);
 }
 
-/// Short messages fill the queue behind a long one. The linked votes between them must not be left out [WIRE-28].
+/// Short messages fill the queue behind a long one. The linked votes between them must not be left
+/// out [WIRE-28].
 #[test]
 fn linked_votes_wait_behind_a_long_message_up_to_a_limit() {
     let mut host = Host::start(Ipv4Addr::new(127, 0, 7, 40));
@@ -283,8 +285,8 @@ fn linked_votes_wait_behind_a_long_message_up_to_a_limit() {
     assert_eq!(unsent_after(&linked(4 << 20), 10), 115);
 }
 
-/// An outbound connection accepts only answers. Other messages are dropped, and the connection stays open. An answer
-/// to an answer uses the same connection [WIRE-9] [PROTO-38] [WIRE-10] [PROTO-35].
+/// An outbound connection accepts only answers. Other messages are dropped, and the connection stays open. An
+/// answer to an answer uses the same connection [WIRE-9] [PROTO-38] [WIRE-10] [PROTO-35].
 #[test]
 fn only_answers_are_taken_on_outbound_connections() {
     let mut host = Host::start(ip(64));
@@ -324,8 +326,8 @@ fn only_answers_are_taken_on_outbound_connections() {
     assert_eq!(host.net.stats().answers_dropped, 1, "not re-routed to another connection");
 }
 
-/// A peer without an address gets no packets until its address is known. A new address starts a new record, and
-/// packets to the old address do not affect it [WIRE-4] [PROTO-158] [API-94].
+/// A peer without an address gets no packets until its address is known. A new address starts a new record,
+/// and packets to the old address do not affect it [WIRE-4] [PROTO-158] [API-94].
 #[test]
 fn addresses_arrive_and_change() {
     let mut host = Host::start(ip(66));
@@ -359,8 +361,8 @@ fn addresses_arrive_and_change() {
     assert!(host.net.links()[1].connected);
 }
 
-/// A message makes a failed peer healthy if it has the current configuration, comes from the peer's own address, and
-/// is of a kind for which both are checked [WIRE-29].
+/// A message makes a failed peer healthy if it has the current configuration, comes from the peer's own
+/// address, and is of a kind for which both are checked [WIRE-29].
 #[test]
 fn a_message_heals_a_failed_peer() {
     let mut host = Host::start(ip(69));

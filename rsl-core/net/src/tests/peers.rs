@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// A request uses a connection of its sender, and the answer uses the same connection. A pair of replicas has two
-/// connections [WIRE-7] [WIRE-8].
+/// A request uses a connection of its sender, and the answer uses the same connection. A pair of replicas has
+/// two connections [WIRE-7] [WIRE-8].
 #[test]
 fn three_services_ask_and_answer() {
     let mut hosts: Vec<Host> = (81..84).map(|last| Host::start(ip(last))).collect();
@@ -53,7 +53,8 @@ fn stopping_closes_everything() {
     other.until("the ends", |host| host.net.stats().inbound == 0 && !host.net.links()[0].connected);
 }
 
-/// A message that cannot be encoded in its version is refused when it is submitted. Nothing is sent [HARD-13].
+/// A message that cannot be encoded in its version is refused when it is submitted. Nothing is
+/// sent [HARD-13].
 #[test]
 fn what_cannot_be_said_is_refused() {
     let mut host = Host::start(ip(86));

@@ -17,8 +17,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     /// Random streams, split at random, cause no panic. Every valid packet before the first malformed one is
-    /// delivered, and nothing after it. The memory holds at most one packet [WIRE-17] [WIRE-18] [WIRE-20] [WIRE-49]
-    /// [HARD-1].
+    /// delivered, and nothing after it. The memory holds at most one
+    /// packet [WIRE-17] [WIRE-18] [WIRE-20] [WIRE-49] [HARD-1].
     #[test]
     fn any_stream_is_survived(pieces in proptest::collection::vec(piece(), 1..12), cut in 1usize..3000) {
         let stream: Vec<u8> = pieces.concat();

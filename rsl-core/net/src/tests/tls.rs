@@ -17,7 +17,8 @@ fn pair(last: u8, settings: [Tls; 2]) -> [Host; 2] {
     hosts
 }
 
-/// Small and large packets arrive whole and in order, in both directions [WIRE-43] [TLS-12] [TLS-13] [TLS-25].
+/// Small and large packets arrive whole and in order, in both
+/// directions [WIRE-43] [TLS-12] [TLS-13] [TLS-25].
 #[test]
 fn packets_arrive_encrypted() {
     let authority = Authority::new("root");
@@ -45,8 +46,8 @@ fn packets_arrive_encrypted() {
     assert_eq!(host.messages[0].1, answer);
 }
 
-/// A peer with another certificate, without TLS, or with TLS where there is none gets nothing through, and attempts become
-/// rare [TLS-13] [TLS-29] [TLS-31].
+/// A peer with another certificate, without TLS, or with TLS where there is none gets nothing through, and
+/// attempts become rare [TLS-13] [TLS-29] [TLS-31].
 #[test]
 fn foreign_peers_are_refused() {
     let authority = Authority::new("root");
@@ -69,8 +70,8 @@ fn foreign_peers_are_refused() {
     }
 }
 
-/// Certificates are replaced member by member, while any two members can connect at every step and open connections stay
-/// [TLS-1] [TLS-2] [TLS-22] [TLS-23].
+/// Certificates are replaced member by member, while any two members can connect at every step and open
+/// connections stay [TLS-1] [TLS-2] [TLS-22] [TLS-23].
 #[test]
 fn certificates_are_rotated() {
     let authority = Authority::new("root");
@@ -148,8 +149,8 @@ fn a_stolen_certificate_speaks_for_its_owner_only() {
     }
 }
 
-/// With the setting, a change ends the open connections whose peer is no longer accepted, and those alone. Without it all
-/// of them stay [TLS-24].
+/// With the setting, a change ends the open connections whose peer is no longer accepted, and those alone.
+/// Without it all of them stay [TLS-24].
 #[test]
 fn a_change_can_end_connections() {
     let authority = Authority::new("root");

@@ -55,7 +55,8 @@ fn until_counts(process: &Process, counts: (usize, usize)) {
     });
 }
 
-/// Two sets have one trunk. Packets of all sizes arrive whole, and the trunk outlives the set that has opened it.
+/// Two sets have one trunk. Packets of all sizes arrive whole, and the trunk outlives the set that has opened
+/// it.
 #[test]
 fn sets_share_a_trunk() {
     let (one, other) = (Process::busy(), Process::with(0));
@@ -145,7 +146,8 @@ fn a_trunk_needs_an_offer() {
     pair.send(1);
 }
 
-/// Both ends report a connection, after its last packet, whether that came over its socket or over a lane [V7-27].
+/// Both ends report a connection, after its last packet, whether that came over its socket or over a
+/// lane [V7-27].
 #[test]
 fn each_connection_is_reported_when_it_ends() {
     let (one, other) = (Process::busy(), Process::with(0));

@@ -1,4 +1,5 @@
-//! The certificates in use. They are updated when their source changes, and when they expire or become valid [TLS-37].
+//! The certificates in use. They are updated when their source changes, and when they expire or become
+//! valid [TLS-37].
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,8 +15,9 @@ use super::verifier::configurations;
 use super::x509::expiry;
 use super::{Thumbprint, TlsError};
 
-/// The interval, in seconds, for reloading and reporting certificates that have a problem. They are reloaded even if unchanged, because the
-/// cause may be external, such as a missing system root or a missing permission to use a key.
+/// The interval, in seconds, for reloading and reporting certificates that have a problem. They are reloaded
+/// even if unchanged, because the cause may be external, such as a missing system root or a missing
+/// permission to use a key.
 const RETRY: u64 = 60;
 
 /// Certificates, and the policy that trusts them.

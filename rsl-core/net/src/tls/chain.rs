@@ -1,7 +1,8 @@
 //! Validates the chain of a peer against certificates from files and the roots of the system [TLS-36].
 //!
-//! The rules are those of RFC 5280, as Windows applies them for the legacy library. The crate `webpki` has the stricter rules of browsers,
-//! which refuse version 1, SHA-1, critical policies and a member's certificate that is also a certificate authority.
+//! The rules are those of RFC 5280, as Windows applies them for the legacy library. The crate `webpki` has
+//! the stricter rules of browsers, which refuse version 1, SHA-1, critical policies and a member's
+//! certificate that is also a certificate authority.
 
 use std::collections::HashMap;
 
@@ -14,13 +15,15 @@ use super::policy::PeerRole;
 use super::revocation::Lists;
 use super::x509::{Name, is_self_issued, is_signed_by, is_valid_at, parse};
 
-/// The maximum number of issuers that are tried for one peer. The limit is needed because the peer chooses the certificates that it sends.
+/// The maximum number of issuers that are tried for one peer. The limit is needed because the peer chooses
+/// the certificates that it sends.
 const MAX_ATTEMPTS: usize = 64;
 
 /// Microsoft's counterpart of the extended key usage.
 const APPLICATION_POLICIES: &str = "1.3.6.1.4.1.311.21.10";
-/// The extensions that a certificate may mark as critical without being rejected: key identifiers, key usage, alternative names, basic and
-/// name constraints, CRL distribution points, policies, and purposes. No particular policy is required.
+/// The extensions that a certificate may mark as critical without being rejected: key identifiers, key usage,
+/// alternative names, basic and name constraints, CRL distribution points, policies, and purposes. No
+/// particular policy is required.
 const UNDERSTOOD: [&str; 13] = [
     "2.5.29.14",
     "2.5.29.35",
@@ -39,7 +42,8 @@ const UNDERSTOOD: [&str; 13] = [
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const ANY_PURPOSE: &str = "2.5.29.37.0";
 const CLIENT_PURPOSES: &[&str] = &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.2"];
-/// The extended key usages that are accepted in a server's certificate. They include the two identifiers for Server Gated Cryptography.
+/// The extended key usages that are accepted in a server's certificate. They include the two identifiers for
+/// Server Gated Cryptography.
 const SERVER_PURPOSES: &[&str] =
     &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.1", "1.3.6.1.4.1.311.10.3.3", "2.16.840.1.113730.4.1"];
 
@@ -96,7 +100,8 @@ impl Trust {
         issuers.filter_map(parse).any(|issuer| self.lists.revoking(&parsed, &issuer).is_some())
     }
 
-    /// Checks trust, time, purpose and revocation. An issuer without a revocation list is not an error [TLS-19].
+    /// Checks trust, time, purpose and revocation. An issuer without a revocation list is not an
+    /// error [TLS-19].
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,
@@ -176,17 +181,19 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks that the certificate `der` may act as the issuer of the chain in `path`. That chain begins with the peer's certificate.
+    /// Checks that the certificate `der` may act as the issuer of the chain in `path`. That chain begins with
+    /// the peer's certificate.
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let issuer = parsed(der)?;
         let is_root = self.trust.is_root(der);
         self.check_alone(&issuer)?;
-        // Skip the check for unknown critical extensions in a root. Windows supports more extensions than this library, and installing a
-        // root implies accepting its extensions.
+        // Skip the check for unknown critical extensions in a root. Windows supports more extensions than
+        // this library, and installing a root implies accepting its extensions.
         if !is_root {
             check_understood(&issuer)?;
         }
-        // Self-issued certificates, with which an authority changes its key, do not count towards the path length.
+        // Self-issued certificates, with which an authority changes its key, do not count towards the path
+        // length.
         let below =
             path[1..].iter().filter(|link| !parse(link).is_some_and(|link| is_self_issued(&link))).count();
         let is_authority = match issuer.basic_constraints() {
@@ -194,9 +201,9 @@ impl<'a> Search<'a> {
                 constraints.value.ca
                     && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
             }
-            // This issuer has no basic constraints extension. That is allowed for trusted roots, because old roots lack it. However, many
-            // self-signed member certificates lack it too. So if this process holds the issuer's private key, the issuer must be an X.509
-            // version 1 root.
+            // This issuer has no basic constraints extension. That is allowed for trusted roots, because old
+            // roots lack it. However, many self-signed member certificates lack it too. So if this process
+            // holds the issuer's private key, the issuer must be an X.509 version 1 root.
             Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
             Err(_) => false,
         };
@@ -222,7 +229,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks name constraints by running the full chain validation of `webpki`, which offers no separate check for them.
+    /// Checks name constraints by running the full chain validation of `webpki`, which offers no separate
+    /// check for them.
     fn check_names(&self, path: &[&CertificateDer<'_>]) -> Result<(), webpki::Error> {
         let roots = [webpki::anchor_from_trusted_cert(path[path.len() - 1])?];
         let between: Vec<CertificateDer<'_>> =
@@ -252,7 +260,8 @@ fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The purpose identifiers in an extension. In application policies, each identifier is the first item of a nested sequence.
+/// The purpose identifiers in an extension. In application policies, each identifier is the first item of a
+/// nested sequence.
 fn purposes(extension: &X509Extension<'_>) -> Vec<String> {
     let items = Vec::<Any<'_>>::from_der(extension.value).map(|(_, items)| items).unwrap_or_default();
     let identifier = |item: &Any<'_>| {

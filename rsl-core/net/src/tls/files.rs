@@ -20,8 +20,8 @@ const DEFAULT: &str = if cfg!(windows) { "winstore:LocalMachine/MY" } else { "di
 const WINDOWS_STORE: &str = "winstore:";
 /// The environment variable that overrides the default certificate source.
 const VARIABLE: &str = "RSL_TLS_CERTS";
-/// The maximum size of a certificate, key or revocation list file. It is high because the revocation list of a large authority can reach
-/// tens of megabytes.
+/// The maximum size of a certificate, key or revocation list file. It is high because the revocation list of
+/// a large authority can reach tens of megabytes.
 const MAX_FILE: u64 = 64 << 20;
 /// A file with an unrecognized name is searched for revocation lists only if the file is no larger than this.
 const MAX_OTHER_FILE: u64 = 1 << 20;
@@ -33,10 +33,11 @@ pub(super) const MAX_CHAIN: usize = 8;
 
 /// Where a process finds its certificates and keys.
 ///
-/// A directory can contain PEM, DER, PKCS#7 and PKCS#12 files with the usual extensions. A key belongs to the certificate with the same
-/// public key, whatever the files are called. Self-signed certificates are trusted as issuers, in addition to the roots of the system. Keys
-/// and certificates that cannot be used are ignored with a warning. While a revocation list is unusable, all peers whose certificates it
-/// might revoke are refused.
+/// A directory can contain PEM, DER, PKCS#7 and PKCS#12 files with the usual extensions. A key belongs to the
+/// certificate with the same public key, whatever the files are called. Self-signed certificates are trusted
+/// as issuers, in addition to the roots of the system. Keys and certificates that cannot be used are ignored
+/// with a warning. While a revocation list is unusable, all peers whose certificates it might revoke are
+/// refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CertificateSource {
@@ -44,13 +45,14 @@ pub enum CertificateSource {
     Directory(PathBuf),
     /// One PEM or PKCS#12 file: `file:/path`.
     File(PathBuf),
-    /// A certificate store of Windows: `winstore:LocalMachine/MY`. Private keys stay in it, and Windows validates chains.
+    /// A certificate store of Windows: `winstore:LocalMachine/MY`. Private keys stay in it, and Windows
+    /// validates chains.
     WindowsStore(String),
 }
 
 impl CertificateSource {
-    /// The source that the environment variable `RSL_TLS_CERTS` names. The default is `/etc/rsl/certs`; on Windows it is the store `MY` of
-    /// the machine.
+    /// The source that the environment variable `RSL_TLS_CERTS` names. The default is `/etc/rsl/certs`; on
+    /// Windows it is the store `MY` of the machine.
     ///
     /// # Errors
     /// When the variable has an unknown form.
@@ -92,8 +94,8 @@ impl CertificateSource {
 pub(super) struct File {
     path: PathBuf,
     bytes: io::Result<Vec<u8>>,
-    /// Whether only revocation lists are read from the file. This is set for unrecognized file names, so that a certificate renamed to
-    /// `root.pem.old` is no longer trusted.
+    /// Whether only revocation lists are read from the file. This is set for unrecognized file names, so that
+    /// a certificate renamed to `root.pem.old` is no longer trusted.
     lists_only: bool,
 }
 
@@ -148,7 +150,8 @@ fn has_known_name(path: &Path) -> bool {
     EXTENSIONS.contains(&extension(path).as_str()) || has_name_of_list(path)
 }
 
-/// Whether the file is named like a revocation list: `ca.crl`, `crl.pem`, `ca-crl.der`, or `1a2b3c4d.r0` from `openssl rehash`.
+/// Whether the file is named like a revocation list: `ca.crl`, `crl.pem`, `ca-crl.der`, or `1a2b3c4d.r0` from
+/// `openssl rehash`.
 fn has_name_of_list(path: &Path) -> bool {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
     match extension(path).as_str() {
@@ -161,7 +164,8 @@ fn has_name_of_list(path: &Path) -> bool {
 impl FromStr for CertificateSource {
     type Err = TlsError;
 
-    /// Parses a certificate source of the form `dir:/path`, `file:/path` or `winstore:LocalMachine/NAME`, or a plain path.
+    /// Parses a certificate source of the form `dir:/path`, `file:/path` or `winstore:LocalMachine/NAME`, or
+    /// a plain path.
     fn from_str(text: &str) -> Result<CertificateSource, TlsError> {
         let path = |path: &str| -> PathBuf { path.into() };
         let after = |kind: &str| {
@@ -190,8 +194,8 @@ impl FromStr for CertificateSource {
 pub(super) enum Content {
     Files {
         files: Vec<File>,
-        /// The files that were skipped because they have an unrecognized name and hold no revocation list. Such a file may have held a
-        /// revocation list earlier.
+        /// The files that were skipped because they have an unrecognized name and hold no revocation list.
+        /// Such a file may have held a revocation list earlier.
         skipped: Vec<PathBuf>,
     },
     #[cfg(windows)]
@@ -199,8 +203,8 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Returns a hash of the content, for detecting changes. Modification times and sizes are not enough: they can stay the same when a
-    /// file is replaced by a copy, or when its permissions are fixed.
+    /// Returns a hash of the content, for detecting changes. Modification times and sizes are not enough:
+    /// they can stay the same when a file is replaced by a copy, or when its permissions are fixed.
     pub(super) fn digest(&self) -> Thumbprint {
         match self {
             Content::Files { files, skipped } => {
@@ -237,8 +241,8 @@ pub(super) struct Certificates {
     pub(super) own: Vec<Arc<CertifiedKey>>,
     /// The self-signed certificates for which this process has no private key.
     pub(super) roots: Vec<CertificateDer<'static>>,
-    /// Self-signed certificates whose private keys this process has. Having the key does not make such a certificate trusted when a peer
-    /// presents it.
+    /// Self-signed certificates whose private keys this process has. Having the key does not make such a
+    /// certificate trusted when a peer presents it.
     pub(super) own_roots: Vec<CertificateDer<'static>>,
     /// The certificates that are not self-signed. They may be the issuers of peers' certificates.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
@@ -247,8 +251,8 @@ pub(super) struct Certificates {
     pub(super) ignored: Vec<String>,
     /// The files that hold no usable certificate, key or revocation list.
     pub(super) useless: Vec<PathBuf>,
-    /// The Windows certificate chain engine. If set, it validates chains, and the roots and revocation lists in this struct are not used
-    /// for that.
+    /// The Windows certificate chain engine. If set, it validates chains, and the roots and revocation lists
+    /// in this struct are not used for that.
     #[cfg(windows)]
     pub(super) engine: Option<rsl_windows_chain::Engine>,
 }
@@ -297,8 +301,8 @@ impl Found {
     }
 
     fn sort(mut self) -> Certificates {
-        // Sort valid and later-expiring certificates first. The order matters because an issuer that was renewed with the same key has two
-        // certificates, and the first match is sent to peers.
+        // Sort valid and later-expiring certificates first. The order matters because an issuer that was
+        // renewed with the same key has two certificates, and the first match is sent to peers.
         let now = UnixTime::now();
         self.certificates.sort_by_cached_key(|der| {
             Reverse((parse(der).is_some_and(|parsed| is_valid_at(&parsed, now)), expiry(der)))
@@ -346,8 +350,8 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
     chain
 }
 
-/// Logs a warning if every user can read the private key file. This is not an error, because container platforms mount volumes with such
-/// permissions by default.
+/// Logs a warning if every user can read the private key file. This is not an error, because container
+/// platforms mount volumes with such permissions by default.
 fn warn_if_readable_by_all(path: &Path) {
     #[cfg(unix)]
     if let Ok(metadata) = fs::metadata(path) {

@@ -55,8 +55,8 @@ impl Identity {
 /// Changes to the usual certificate.
 pub type Adjust = fn(&mut CertificateParams);
 
-/// A key that retries signing until neither integer of the signature has a leading zero byte. The chain engine of Wine 8 rejects shorter
-/// signatures.
+/// A key that retries signing until neither integer of the signature has a leading zero byte. The chain
+/// engine of Wine 8 rejects shorter signatures.
 struct FullLength(KeyPair);
 
 impl PublicKeyData for FullLength {
@@ -71,8 +71,8 @@ impl PublicKeyData for FullLength {
 
 impl SigningKey for FullLength {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        // Compute the longest encoding of a signature integer. The public key consists of a tag and two integers of the same size, and DER
-        // adds a sign byte if the highest bit is set.
+        // Compute the longest encoding of a signature integer. The public key consists of a tag and two
+        // integers of the same size, and DER adds a sign byte if the highest bit is set.
         let longest = self.der_bytes().len() / 2 + 1;
         loop {
             // In DER: a sequence of two integers, each with its length in its second byte.
@@ -121,7 +121,8 @@ impl Authority {
             Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
             None => parameters.self_signed(&key).unwrap(),
         };
-        // Clear the key usages, because rcgen would refuse to sign a revocation list if they do not allow that.
+        // Clear the key usages, because rcgen would refuse to sign a revocation list if they do not allow
+        // that.
         parameters.key_usages.clear();
         Authority {
             issuer: Issuer::new(parameters, key),
@@ -173,7 +174,8 @@ impl Authority {
     }
 }
 
-/// Returns TLS settings that present `own`, and accept `own` and `other` by thumbprint, regardless of their issuer.
+/// Returns TLS settings that present `own`, and accept `own` and `other` by thumbprint, regardless of their
+/// issuer.
 pub fn pinned(own: &Identity, other: &Identity) -> (Tls, Place) {
     let place = Place::new();
     place.write("own.pem", own.both());

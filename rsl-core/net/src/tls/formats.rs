@@ -1,4 +1,5 @@
-//! Decodes one file: PEM, DER, PKCS#7 or PKCS#12. The format is detected from the content, not from the file name.
+//! Decodes one file: PEM, DER, PKCS#7 or PKCS#12. The format is detected from the content, not from the file
+//! name.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -55,7 +56,8 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
     objects(path, &der, Kind::Unknown)
 }
 
-/// Returns whether the file may contain a revocation list. This check avoids the cost of [`decode`] for files that contain none.
+/// Returns whether the file may contain a revocation list. This check avoids the cost of [`decode`] for files
+/// that contain none.
 pub(super) fn has_list(bytes: &[u8]) -> bool {
     ascii(bytes).contains("-----BEGIN X509 CRL") || CertificateRevocationList::from_der(bytes).is_ok()
 }
@@ -65,8 +67,8 @@ pub(super) fn is_cut_short(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SEQUENCE) && Any::from_ber(bytes).is_err()
 }
 
-/// Keeps only the nonzero ASCII bytes, because PEM is ASCII. This converts UTF-16 and removes byte-order marks, even in the middle of
-/// concatenated files.
+/// Keeps only the nonzero ASCII bytes, because PEM is ASCII. This converts UTF-16 and removes byte-order
+/// marks, even in the middle of concatenated files.
 fn ascii(bytes: &[u8]) -> String {
     bytes.iter().filter(|byte| (1..0x80).contains(*byte)).copied().map(char::from).collect()
 }
@@ -75,8 +77,9 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text.split_whitespace().collect::<String>().as_bytes()).ok()
 }
 
-/// Parses one PEM section, starting after `-----BEGIN `. Line ends and indentation are ignored. Other crates' parsers skip a section that
-/// is truncated or starts in the middle of a line, so they could silently lose a revocation list.
+/// Parses one PEM section, starting after `-----BEGIN `. Line ends and indentation are ignored. Other crates'
+/// parsers skip a section that is truncated or starts in the middle of a line, so they could silently lose a
+/// revocation list.
 fn section(path: &Path, text: &str) -> Vec<Item> {
     let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
     let kind = match label {
@@ -149,8 +152,8 @@ fn key(key: &PrivateKeyDer<'_>) -> Item {
     any_supported_type(key).map_or_else(|_| Item::Unusable(Kind::Other, reason.to_owned()), Item::Key)
 }
 
-/// Extracts the certificates and revocation lists from a PKCS#7 file, the format in which Windows exports chains. They are in the two
-/// tagged fields of the SignedData structure.
+/// Extracts the certificates and revocation lists from a PKCS#7 file, the format in which Windows exports
+/// chains. They are in the two tagged fields of the SignedData structure.
 fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
     let (rest, kind) = Any::from_ber(file.data).ok()?;
     kind.as_oid().ok().filter(|kind| *kind == OID_PKCS7_ID_SIGNED_DATA)?;

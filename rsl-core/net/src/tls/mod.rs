@@ -16,8 +16,8 @@
 //! | `absent.rs` | takes the place of all this without the feature `tls` |
 //! | `session.rs` | one connection: handshake, reading, writing |
 //!
-//! TLS carries the same bytes as a plain connection. Both ends present a certificate, and each accepts its peer by the thumbprint or the
-//! subject of the peer's certificate. Host names play no role.
+//! TLS carries the same bytes as a plain connection. Both ends present a certificate, and each accepts its
+//! peer by the thumbprint or the subject of the peer's certificate. Host names play no role.
 
 mod active;
 mod chain;

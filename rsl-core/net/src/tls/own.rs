@@ -13,13 +13,13 @@ use super::x509::{display_name, expiry, is_valid_at, named_members, parse};
 use super::{Thumbprint, TlsError};
 use crate::types::MemberId;
 
-/// This process switches to its next certificate this long before the current one expires. The margin is longer than the interval between
-/// certificate selections, so the switch happens in time.
+/// This process switches to its next certificate this long before the current one expires. The margin is
+/// longer than the interval between certificate selections, so the switch happens in time.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// Returns this process's certificates that match `rules`, in order of preference. Thumbprint matches come before subject matches, and both
-/// follow the order of the rules. Within a subject, the certificate that expires last comes first. The result is empty if thumbprints are
-/// set and match no certificate [TLS-7].
+/// Returns this process's certificates that match `rules`, in order of preference. Thumbprint matches come
+/// before subject matches, and both follow the order of the rules. Within a subject, the certificate that
+/// expires last comes first. The result is empty if thumbprints are set and match no certificate [TLS-7].
 pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<CertifiedKey>> {
     let own = || certificates.own.iter().cloned();
     let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));

@@ -18,7 +18,8 @@ pub(super) struct Content {
     pub(super) certificates: Vec<Vec<u8>>,
 }
 
-/// Returns whether `der` is a PKCS#12 archive. An archive starts with the version number 3, whereas a key starts with 0 or 1.
+/// Returns whether `der` is a PKCS#12 archive. An archive starts with the version number 3, whereas a key
+/// starts with 0 or 1.
 pub(super) fn is_archive(der: &[u8]) -> bool {
     Any::from_ber(der).is_ok_and(|(_, sequence)| sequence.data.starts_with(&[2, 1, 3]))
 }

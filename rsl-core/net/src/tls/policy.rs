@@ -1,4 +1,5 @@
-//! Decides whether to accept a peer, based on its certificate's thumbprint, or on the certificate's subject and issuer [TLS-17].
+//! Decides whether to accept a peer, based on its certificate's thumbprint, or on the certificate's subject
+//! and issuer [TLS-17].
 
 use std::iter::repeat;
 
@@ -25,8 +26,8 @@ pub(super) struct SubjectRule {
     pub(super) issuers: Vec<Thumbprint>,
 }
 
-/// The rules for accepting peers. The setters of `Tls` supply two thumbprints and two subjects, called A and B. `Tls::set_accepted` may
-/// supply any number.
+/// The rules for accepting peers. The setters of `Tls` supply two thumbprints and two subjects, called A and
+/// B. `Tls::set_accepted` may supply any number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) thumbprints: Vec<Option<Thumbprint>>,
@@ -89,14 +90,15 @@ impl Policy {
             let trust = SystemTrust::new(engine.clone(), certificates.intermediates.clone());
             return Policy { rules, validator: Validator::Windows(trust) };
         }
-        // Subject rules need the system roots too. The required issuer may be a root, and peers do not send their root certificate.
+        // Subject rules need the system roots too. The required issuer may be a root, and peers do not send
+        // their root certificate.
         let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
         let roots = if needs_roots { system() } else { Vec::new() };
         Policy { rules, validator: Validator::Files(Trust::new(certificates, roots)) }
     }
 
-    /// Returns the name of the rule that accepts `certificate`, or the reason for rejecting it. `sent` holds the other certificates that
-    /// the peer has sent [TLS-17].
+    /// Returns the name of the rule that accepts `certificate`, or the reason for rejecting it. `sent` holds
+    /// the other certificates that the peer has sent [TLS-17].
     pub(super) fn judge(
         &self,
         certificate: &CertificateDer<'_>,
@@ -164,7 +166,8 @@ impl Policy {
             let is_listed = |issuer: &[u8]| {
                 issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
             };
-            // Verify the issuer's signature, because a certificate can claim any issuer name [TLS-18] [HARD-714].
+            // Verify the issuer's signature, because a certificate can claim any issuer
+            // name [TLS-18] [HARD-714].
             let is_issued = match &self.validator {
                 Validator::Files(trust) => (sent.iter().chain(trust.issuers_of(&parsed)))
                     .any(|issuer| is_listed(issuer) && is_signed_by(certificate, issuer)),

@@ -1,4 +1,5 @@
-//! Checks certificates against revocation lists from files. All lists of an issuer apply, regardless of version, age and order [TLS-19].
+//! Checks certificates against revocation lists from files. All lists of an issuer apply, regardless of
+//! version, age and order [TLS-19].
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -23,12 +24,13 @@ pub(super) struct List {
     issuer: Name,
     /// The date and sequence number of the revocation list. A newer list compares greater.
     edition: (i64, Option<BigUint>),
-    /// The issuing distribution point, which limits the revocation list to some of the issuer's certificates. `None` means that the list
-    /// covers all certificates of the issuer.
+    /// The issuing distribution point, which limits the revocation list to some of the issuer's certificates.
+    /// `None` means that the list covers all certificates of the issuer.
     scope: Option<Vec<u8>>,
     is_delta: bool,
     reasons: HashMap<BigUint, ReasonCode>,
-    /// The public key that has signed the list, cached after the first successful check. A long list is expensive to verify.
+    /// The public key that has signed the list, cached after the first successful check. A long list is
+    /// expensive to verify.
     signer: OnceLock<Vec<u8>>,
 }
 
@@ -70,8 +72,8 @@ impl List {
         self.signer.get().is_some_and(|signer| signer == key.raw)
     }
 
-    /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has placed on the certificate
-    /// with this `serial` number.
+    /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has
+    /// placed on the certificate with this `serial` number.
     fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
         self.edition > earlier.edition
             && match self.reasons.get(serial) {
@@ -85,12 +87,14 @@ impl List {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     pub(super) usable: Vec<Arc<List>>,
-    /// The revocation list files that cannot be read, each with the reason. An unreadable list might revoke any certificate.
+    /// The revocation list files that cannot be read, each with the reason. An unreadable list might revoke
+    /// any certificate.
     pub(super) unusable: Vec<String>,
 }
 
 impl Lists {
-    /// Copies revocation lists from `earlier`, and skips duplicates. The predicate `from` selects the lists by their file path.
+    /// Copies revocation lists from `earlier`, and skips duplicates. The predicate `from` selects the lists
+    /// by their file path.
     pub(super) fn keep(&mut self, earlier: &Lists, from: impl Fn(&Path) -> bool) {
         for list in earlier.usable.iter().filter(|list| from(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
@@ -118,8 +122,9 @@ impl Lists {
         Some(&list.path)
     }
 
-    /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `namesakes` are the local certificates with the
-    /// same subject as `issuer`. They are needed because an authority that has rotated its key signs lists with each key.
+    /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `namesakes` are the
+    /// local certificates with the same subject as `issuer`. They are needed because an authority that has
+    /// rotated its key signs lists with each key.
     pub(super) fn check(
         &self,
         certificate: &X509Certificate<'_>,

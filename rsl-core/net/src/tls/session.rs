@@ -31,8 +31,8 @@ impl Session {
         tls.resume_watching();
         let mode = tls.mode();
         let Mode::Tls { client, .. } = &*mode else { return plain_or_refused(&mode) };
-        // Use the IP address as the server name, so that no host name is sent in the handshake. The name is not checked against the
-        // server's certificate [TLS-14].
+        // Use the IP address as the server name, so that no host name is sent in the handshake. The name is
+        // not checked against the server's certificate [TLS-14].
         let name = ServerName::from(crate::address::real_ip(*server.ip()));
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))
@@ -111,7 +111,8 @@ impl Session {
         }
     }
 
-    /// Reads decrypted bytes. Returns 0 when the peer has closed the stream, with or without a close_notify [TLS-27].
+    /// Reads decrypted bytes. Returns 0 when the peer has closed the stream, with or without a
+    /// close_notify [TLS-27].
     pub(crate) fn read(&mut self, socket: &mut (impl Read + Write), buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.connection.reader().read(buffer) {
@@ -141,8 +142,8 @@ impl Session {
         self.flush_if_possible(socket)
     }
 
-    /// Encrypts bytes into the send buffer. Returns the number of bytes consumed, which is 0 while the buffer is full. Each call starts a
-    /// new TLS record.
+    /// Encrypts bytes into the send buffer. Returns the number of bytes consumed, which is 0 while the buffer
+    /// is full. Each call starts a new TLS record.
     pub(crate) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.connection.writer().write_vectored(slices)
     }
@@ -168,8 +169,8 @@ impl Session {
     }
 }
 
-/// Allows an unencrypted connection if `mode` is `Plain`, and fails otherwise. The mode is passed in instead of being read again, because
-/// it may have changed from `Refused` to `Tls` since the caller read it.
+/// Allows an unencrypted connection if `mode` is `Plain`, and fails otherwise. The mode is passed in instead
+/// of being read again, because it may have changed from `Refused` to `Tls` since the caller read it.
 fn plain_or_refused(mode: &Mode) -> io::Result<Option<Session>> {
     if !matches!(mode, Mode::Plain) {
         let reason =

@@ -62,9 +62,11 @@ pub enum TlsError {
 /// All rules for accepting peers, as passed to [`Tls::set_accepted`].
 #[derive(Clone, Copy, Debug)]
 pub struct Accepted<'a> {
-    /// The thumbprints of the accepted certificates. This process presents the first of them for which it has the private key.
+    /// The thumbprints of the accepted certificates. This process presents the first of them for which it has
+    /// the private key.
     pub thumbprints: &'a [String],
-    /// The accepted certificate subjects. A certificate with such a subject must also be issued by one of the `issuers`.
+    /// The accepted certificate subjects. A certificate with such a subject must also be issued by one of the
+    /// `issuers`.
     pub subjects: &'a [String],
     /// The thumbprints of the certificates that may issue a certificate with one of the `subjects`.
     pub issuers: &'a [String],
@@ -84,8 +86,8 @@ pub(crate) enum Mode {
     Tls {
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,
-        /// The policy that decides which peers are accepted. It is `None` if the caller supplied its own rustls configurations, which then
-        /// make that decision.
+        /// The policy that decides which peers are accepted. It is `None` if the caller supplied its own
+        /// rustls configurations, which then make that decision.
         policy: Option<Arc<Policy>>,
         /// When this process's certificate expires. `None` if the caller supplied the rustls configurations.
         expires: Option<SystemTime>,
@@ -94,10 +96,11 @@ pub(crate) enum Mode {
     },
 }
 
-/// Whether connections use TLS, with which certificate, and which peers are accepted. Clones share the settings.
+/// Whether connections use TLS, with which certificate, and which peers are accepted. Clones share the
+/// settings.
 ///
-/// A change affects the connections that are opened after it [TLS-22]. By default all replicas of a process use
-/// [`Tls::process`], as in the legacy library [TLS-1].
+/// A change affects the connections that are opened after it [TLS-22]. By default all replicas of a process
+/// use [`Tls::process`], as in the legacy library [TLS-1].
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Switch>);
 
@@ -107,7 +110,8 @@ struct Switch {
     settings: Mutex<Settings>,
     checks_members: AtomicBool,
     ends_refused: AtomicBool,
-    /// Whether the thread that watches the certificates was stopped. If so, the next connection restarts that thread.
+    /// Whether the thread that watches the certificates was stopped. If so, the next connection restarts that
+    /// thread.
     is_paused: AtomicBool,
 }
 
@@ -144,8 +148,8 @@ impl Tls {
         PROCESS.clone()
     }
 
-    /// Creates settings from your own rustls configurations, which decide which certificate is presented and which peers are accepted. The
-    /// client uses the server's address as the server name.
+    /// Creates settings from your own rustls configurations, which decide which certificate is presented and
+    /// which peers are accepted. The client uses the server's address as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
         Tls::with(Mode::Tls { client, server, policy: None, expires: None, is_flawed: false })
@@ -171,8 +175,8 @@ impl Tls {
         matches!(*self.mode(), Mode::Tls { .. })
     }
 
-    /// The expiry time of the certificate that this process presents. `None` without TLS, or if the caller supplied the rustls
-    /// configurations.
+    /// The expiry time of the certificate that this process presents. `None` without TLS, or if the caller
+    /// supplied the rustls configurations.
     #[must_use]
     pub fn certificate_expires(&self) -> Option<SystemTime> {
         match &*self.mode() {
@@ -211,7 +215,8 @@ impl Tls {
         settings.members.iter().filter_map(Weak::upgrade).map(|member| *member).collect()
     }
 
-    /// The rustls configurations that new connections use. The caller can use them for its own connections. `None` without TLS.
+    /// The rustls configurations that new connections use. The caller can use them for its own connections.
+    /// `None` without TLS.
     #[must_use]
     pub fn configurations(&self) -> Option<(Arc<ClientConfig>, Arc<ServerConfig>)> {
         match &*self.mode() {
@@ -220,20 +225,22 @@ impl Tls {
         }
     }
 
-    /// Sets whether a peer's certificate must contain the peer's member id, as the alternative name `URI:rsl:member:ID`. A certificate that
-    /// several members on one machine share needs one such name for each. The check keeps a stolen certificate from being used to
-    /// impersonate another member. It is off by default, because the certificates of legacy members have no such names.
+    /// Sets whether a peer's certificate must contain the peer's member id, as the alternative name
+    /// `URI:rsl:member:ID`. A certificate that several members on one machine share needs one such name for
+    /// each. The check keeps a stolen certificate from being used to impersonate another member. It is off by
+    /// default, because the certificates of legacy members have no such names.
     pub fn set_member_names(&self, yes: bool) {
         self.0.checks_members.store(yes, Ordering::Relaxed);
     }
 
-    /// Returns whether a peer's certificate must contain its member id. See [`set_member_names`](Self::set_member_names).
+    /// Returns whether a peer's certificate must contain its member id. See
+    /// [`set_member_names`](Self::set_member_names).
     pub fn checks_members(&self) -> bool {
         self.0.checks_members.load(Ordering::Relaxed)
     }
 
-    /// Sets whether a change of the TLS settings also closes open connections to peers that are no longer accepted [TLS-24]. By default
-    /// such connections stay open, as in the legacy library.
+    /// Sets whether a change of the TLS settings also closes open connections to peers that are no longer
+    /// accepted [TLS-24]. By default such connections stay open, as in the legacy library.
     pub fn set_end_refused(&self, yes: bool) {
         self.0.ends_refused.store(yes, Ordering::Relaxed);
     }
@@ -248,8 +255,8 @@ impl Tls {
         matches!(*self.mode(), Mode::Refused)
     }
 
-    /// Sets where certificates and keys come from, overriding `RSL_TLS_CERTS` and `/etc/rsl/certs`. If TLS is on, they are reloaded from
-    /// `source`.
+    /// Sets where certificates and keys come from, overriding `RSL_TLS_CERTS` and `/etc/rsl/certs`. If TLS is
+    /// on, they are reloaded from `source`.
     ///
     /// # Errors
     /// When TLS is on and `source` has no suitable certificate. The settings then stay unchanged.
@@ -268,15 +275,16 @@ impl Tls {
         Ok(())
     }
 
-    /// Accepts peers whose certificate has one of two thumbprints, and presents the first of these certificates for which this process has
-    /// the key [TLS-7] [TLS-11]. Passing `None` for both turns TLS off, unless subjects are set [TLS-4].
+    /// Accepts peers whose certificate has one of two thumbprints, and presents the first of these
+    /// certificates for which this process has the key [TLS-7] [TLS-11]. Passing `None` for both turns TLS
+    /// off, unless subjects are set [TLS-4].
     ///
-    /// With `validate_chain`, a peer's certificate must also chain to a trusted root and be valid now. With `check_revocation`, it must not
-    /// be on a revocation list.
+    /// With `validate_chain`, a peer's certificate must also chain to a trusted root and be valid now. With
+    /// `check_revocation`, it must not be on a revocation list.
     ///
     /// # Errors
-    /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay in force; if there were none,
-    /// every connection is refused until a call succeeds [DEC-7].
+    /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay
+    /// in force; if there were none, every connection is refused until a call succeeds [DEC-7].
     pub fn set_thumbprints(
         &self,
         a: Option<&str>,
@@ -294,21 +302,23 @@ impl Tls {
                 ..rules.clone()
             })
         });
-        // If a thumbprint is malformed, report that instead, because it explains why no certificate was found.
+        // If a thumbprint is malformed, report that instead, because it explains why no certificate was
+        // found.
         let malformed = [a, b].into_iter().flatten().find_map(Thumbprint::flaw);
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Accepts peers by the subject and the issuer of their certificate. `a` and `b` each hold a subject, and the thumbprints of its
-    /// allowed issuers, separated by semicolons. If `consider_thumbprints` is true, peers that match
-    /// [`set_thumbprints`](Self::set_thumbprints) are accepted too.
+    /// Accepts peers by the subject and the issuer of their certificate. `a` and `b` each hold a subject, and
+    /// the thumbprints of its allowed issuers, separated by semicolons. If `consider_thumbprints` is true,
+    /// peers that match [`set_thumbprints`](Self::set_thumbprints) are accepted too.
     ///
-    /// If peers are also accepted by thumbprint, a malformed entry in a list of issuers is only logged and skipped, because the legacy
-    /// library relies on the thumbprints in that case [HARD-708].
+    /// If peers are also accepted by thumbprint, a malformed entry in a list of issuers is only logged and
+    /// skipped, because the legacy library relies on the thumbprints in that case [HARD-708].
     ///
     /// # Errors
-    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only this process's certificate is missing, the subjects
-    /// are kept: thumbprints that are set next can name that certificate [HARD-701].
+    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only this process's
+    /// certificate is missing, the subjects are kept: thumbprints that are set next can name that
+    /// certificate [HARD-701].
     pub fn set_subjects(
         &self,
         a: Option<(&str, &str)>,
@@ -324,8 +334,8 @@ impl Tls {
         })
     }
 
-    /// Sets all rules for accepting peers, with any number of thumbprints and subjects. They replace the rules from
-    /// [`set_thumbprints`](Self::set_thumbprints) and [`set_subjects`](Self::set_subjects).
+    /// Sets all rules for accepting peers, with any number of thumbprints and subjects. They replace the
+    /// rules from [`set_thumbprints`](Self::set_thumbprints) and [`set_subjects`](Self::set_subjects).
     ///
     /// # Errors
     /// As with [`set_thumbprints`](Self::set_thumbprints).
@@ -351,8 +361,9 @@ impl Tls {
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Applies the TLS rules that `new` returns. On failure, the previous TLS settings stay in force. If there are no working settings, all
-    /// connections are refused. While connections are refused, `turns_off` allows this call to turn TLS off.
+    /// Applies the TLS rules that `new` returns. On failure, the previous TLS settings stay in force. If
+    /// there are no working settings, all connections are refused. While connections are refused, `turns_off`
+    /// allows this call to turn TLS off.
     fn change(
         &self,
         turns_off: bool,
@@ -376,7 +387,8 @@ impl Tls {
 
     fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
         if rules.is_empty() {
-            // If TLS was requested but could not be set up, merely clearing the subjects must not allow unencrypted connections.
+            // If TLS was requested but could not be set up, merely clearing the subjects must not allow
+            // unencrypted connections.
             if turns_off || !self.is_refusing() {
                 self.0.mode.store(Arc::new(Mode::Plain));
             }
@@ -402,7 +414,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Updates the certificates if their `CertificateSource` has changed, or if a certificate has become valid or has expired [TLS-37].
+    /// Updates the certificates if their `CertificateSource` has changed, or if a certificate has become
+    /// valid or has expired [TLS-37].
     pub(super) fn refresh(&self, now: UnixTime) {
         let mut settings = self.0.settings.lock();
         let check = SelfCheck { now, members: &self.members_to_name(&settings) };
@@ -433,10 +446,12 @@ impl Tls {
         }
     }
 
-    /// Stops the thread that watches the certificates, and waits for it to end. Call this before unloading the library. The settings are
-    /// kept, and the next connection or settings change starts the thread again.
+    /// Stops the thread that watches the certificates, and waits for it to end. Call this before unloading
+    /// the library. The settings are kept, and the next connection or settings change starts the thread
+    /// again.
     pub fn stop_watching(&self) {
-        // A log callback may call this function on the watcher thread. That thread holds the settings lock, so continuing would deadlock.
+        // A log callback may call this function on the watcher thread. That thread holds the settings lock,
+        // so continuing would deadlock.
         if thread::current().name() == Some(WATCHER) {
             return;
         }
@@ -448,7 +463,8 @@ impl Tls {
         }
     }
 
-    /// Reloads the certificates and restarts the watcher thread, if [`stop_watching`](Self::stop_watching) has stopped it.
+    /// Reloads the certificates and restarts the watcher thread, if [`stop_watching`](Self::stop_watching)
+    /// has stopped it.
     pub(super) fn resume_watching(&self) {
         if self.0.is_paused.load(Ordering::Relaxed) {
             self.refresh(UnixTime::now());
@@ -458,8 +474,8 @@ impl Tls {
     }
 }
 
-/// Parses a subject and its list of issuers. `has_thumbprints` means that peers can also be accepted by thumbprint. In that case, a
-/// malformed issuer is logged and skipped instead of causing an error.
+/// Parses a subject and its list of issuers. `has_thumbprints` means that peers can also be accepted by
+/// thumbprint. In that case, a malformed issuer is logged and skipped instead of causing an error.
 fn subject_rule(subject: &str, list: &str, has_thumbprints: bool) -> Result<SubjectRule, ThumbprintError> {
     let mut issuers = Vec::new();
     for entry in list.split(';') {

@@ -71,9 +71,9 @@ impl Thumbprint {
         text.split(';').map(str::parse).collect()
     }
 
-    /// Parses a thumbprint as leniently as the legacy library, which accepts any text of 40 or 41 bytes. A 41st byte, such as a line end,
-    /// is dropped, and non-hexadecimal characters are read as 0. A placeholder text is therefore harmless: it matches no certificate
-    /// [HARD-705].
+    /// Parses a thumbprint as leniently as the legacy library, which accepts any text of 40 or 41 bytes. A
+    /// 41st byte, such as a line end, is dropped, and non-hexadecimal characters are read as 0. A placeholder
+    /// text is therefore harmless: it matches no certificate [HARD-705].
     ///
     /// # Errors
     /// When the text is not 40 or 41 bytes long, and is not a valid thumbprint.
@@ -90,7 +90,8 @@ impl Thumbprint {
         Ok(thumbprint)
     }
 
-    /// Returns the defect in `text`, if any, that makes [`from_setting`](Self::from_setting) reject it or possibly misread it.
+    /// Returns the defect in `text`, if any, that makes [`from_setting`](Self::from_setting) reject it or
+    /// possibly misread it.
     pub(super) fn flaw(text: &str) -> Option<ThumbprintError> {
         if is_for_legacy(text) { read(text, |_, _| false).err() } else { text.parse::<Thumbprint>().err() }
     }
@@ -112,8 +113,8 @@ fn hash<const N: usize>(algorithm: &'static digest::Algorithm, bytes: &[u8]) -> 
 impl FromStr for Thumbprint {
     type Err = ThumbprintError;
 
-    /// Parses a thumbprint as tools print it. The parser ignores colons, spaces, openssl's prefix `SHA1 Fingerprint=`, and the invisible
-    /// character that the Windows certificate dialog adds.
+    /// Parses a thumbprint as tools print it. The parser ignores colons, spaces, openssl's prefix
+    /// `SHA1 Fingerprint=`, and the invisible character that the Windows certificate dialog adds.
     fn from_str(text: &str) -> Result<Thumbprint, ThumbprintError> {
         let label = text
             .split_once('=')
@@ -123,7 +124,8 @@ impl FromStr for Thumbprint {
     }
 }
 
-/// Parses a thumbprint from hexadecimal text. Characters for which `is_skipped(offset, character)` returns true are ignored.
+/// Parses a thumbprint from hexadecimal text. Characters for which `is_skipped(offset, character)` returns
+/// true are ignored.
 fn read(text: &str, is_skipped: impl Fn(usize, char) -> bool) -> Result<Thumbprint, ThumbprintError> {
     let mut digits = Vec::with_capacity(64);
     for (position, (_, character)) in

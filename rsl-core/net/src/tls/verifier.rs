@@ -45,15 +45,15 @@ impl Verifier {
     }
 }
 
-/// Extracts the public key for signature checks. Given the whole certificate, rustls would reject X.509 version 1 and unknown critical
-/// extensions, even if the peer is accepted by thumbprint alone [TLS-20].
+/// Extracts the public key for signature checks. Given the whole certificate, rustls would reject X.509
+/// version 1 and unknown critical extensions, even if the peer is accepted by thumbprint alone [TLS-20].
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     let parsed = parse(certificate).ok_or(CertificateError::BadEncoding)?;
     Ok(parsed.public_key().raw.to_vec().into())
 }
 
-/// Implements the signature checks for both the client and the server verifier. They prove that the peer has the private key of its
-/// certificate [TLS-16].
+/// Implements the signature checks for both the client and the server verifier. They prove that the peer has
+/// the private key of its certificate [TLS-16].
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -107,7 +107,8 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
-    /// Sends no hints about accepted roots, because a legacy client might have no certificate that matches them.
+    /// Sends no hints about accepted roots, because a legacy client might have no certificate that matches
+    /// them.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -124,15 +125,16 @@ impl ClientCertVerifier for Verifier {
     signatures!();
 }
 
-/// Returns the cryptography provider that is based on `ring`. Although rustls recommends `aws-lc`, only `ring` builds on all platforms of
-/// this library with just a C compiler. It lacks post-quantum key exchange, but so do legacy peers.
+/// Returns the cryptography provider that is based on `ring`. Although rustls recommends `aws-lc`, only
+/// `ring` builds on all platforms of this library with just a C compiler. It lacks post-quantum key exchange,
+/// but so do legacy peers.
 #[expect(deprecated, reason = "deprecated for its lack of post-quantum algorithms alone")]
 fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Builds the client and server configurations. They use TLS 1.2 with legacy peers, and TLS 1.3 otherwise. Session resumption is off, so
-/// that every connection verifies the peer's certificate [TLS-12] [TLS-15].
+/// Builds the client and server configurations. They use TLS 1.2 with legacy peers, and TLS 1.3 otherwise.
+/// Session resumption is off, so that every connection verifies the peer's certificate [TLS-12] [TLS-15].
 pub(super) fn configurations(
     own: Arc<CertifiedKey>,
     policy: Arc<Policy>,

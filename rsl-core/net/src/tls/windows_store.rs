@@ -1,5 +1,5 @@
-//! Reads certificates from the Windows certificate stores, and validates chains with the Windows chain engine. Private keys stay in the
-//! store, so even non-exportable keys can sign handshakes.
+//! Reads certificates from the Windows certificate stores, and validates chains with the Windows chain
+//! engine. Private keys stay in the store, so even non-exportable keys can sign handshakes.
 
 use std::io;
 use std::sync::Arc;
@@ -18,15 +18,17 @@ use super::files::Certificates;
 use super::policy::PeerRole;
 use crate::types::{Instant, LogLimit};
 
-/// The timeout for downloads during chain validation, which block the handshake's thread. After a timeout, Windows finishes the download
-/// and caches the result. The revocation lists for this process's own issuer are fetched earlier, when its certificate is selected.
+/// The timeout for downloads during chain validation, which block the handshake's thread. After a timeout,
+/// Windows finishes the download and caches the result. The revocation lists for this process's own issuer
+/// are fetched earlier, when its certificate is selected.
 const DOWNLOAD: Duration = Duration::from_secs(2);
 
 /// The certificates of a store.
 pub(super) struct Store(Vec<CertContext>);
 
 impl Store {
-    /// Reads the Windows certificate store `store`, which is given as `LocalMachine/NAME` or `CurrentUser/NAME`.
+    /// Reads the Windows certificate store `store`, which is given as `LocalMachine/NAME` or
+    /// `CurrentUser/NAME`.
     pub(super) fn read(store: &str) -> io::Result<Store> {
         let (location, name) = match store.split_once('/') {
             Some(("LocalMachine", name)) => (CertStoreType::LocalMachine, name),
@@ -43,8 +45,8 @@ impl Store {
         Thumbprint::sha256(&self.0.iter().map(CertContext::as_der).collect::<Vec<_>>().concat())
     }
 
-    /// Splits the store into certificates with a usable private key, and all others. The others are kept as possible issuers, because the
-    /// Windows chain engine does not search every store.
+    /// Splits the store into certificates with a usable private key, and all others. The others are kept as
+    /// possible issuers, because the Windows chain engine does not search every store.
     pub(super) fn decode(&self) -> Certificates {
         let own = |context: &CertContext| {
             // Acquire the key without a prompt, because a service has no interactive user.
@@ -64,12 +66,13 @@ impl Store {
     }
 }
 
-/// Validates certificate chains through Windows, as the legacy library does. Windows supplies or downloads the roots, issuers and
-/// revocation lists.
+/// Validates certificate chains through Windows, as the legacy library does. Windows supplies or downloads
+/// the roots, issuers and revocation lists.
 #[derive(Debug)]
 pub(super) struct SystemTrust {
     engine: Engine,
-    /// The store's certificates that have no private key. They are used to complete chains, but are not trusted themselves.
+    /// The store's certificates that have no private key. They are used to complete chains, but are not
+    /// trusted themselves.
     issuers: Vec<CertificateDer<'static>>,
     unchecked: Mutex<LogLimit<Thumbprint>>,
 }
@@ -111,8 +114,8 @@ impl SystemTrust {
         self.chain(&own[0], &own[1..], PeerRole::Server, now, true).is_ok_and(|chain| chain.is_revoked())
     }
 
-    /// Checks the chain's trust, validity period, purpose and revocation. If a revocation list cannot be fetched, it only logs a warning
-    /// [TLS-19].
+    /// Checks the chain's trust, validity period, purpose and revocation. If a revocation list cannot be
+    /// fetched, it only logs a warning [TLS-19].
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,

@@ -17,7 +17,8 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
-/// An X.509 distinguished name. Comparisons ignore differences in string type, case and spacing, as in RFC 5280.
+/// An X.509 distinguished name. Comparisons ignore differences in string type, case and spacing, as in
+/// RFC 5280.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Name(Vec<(Vec<u8>, Vec<u8>)>);
 
@@ -54,8 +55,9 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-/// Returns the certificate's simple display name, as Windows computes it. This is the first value found among: common name, organizational
-/// unit, organization, e-mail address, alternative e-mail address, and any other attribute.
+/// Returns the certificate's simple display name, as Windows computes it. This is the first value found
+/// among: common name, organizational unit, organization, e-mail address, alternative e-mail address, and any
+/// other attribute.
 pub(super) fn display_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let subject = certificate.subject();
     let mail = alternative_names(certificate).iter().find_map(|name| match name {
@@ -105,11 +107,12 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     Name::new(certificate.subject()) == Name::new(certificate.issuer())
 }
 
-/// Returns whether the certificate is self-signed, and thus a root. Equal subject and issuer names do not prove that: an authority that
-/// changes its key signs its new certificate with the old key, under the same name.
+/// Returns whether the certificate is self-signed, and thus a root. Equal subject and issuer names do not
+/// prove that: an authority that changes its key signs its new certificate with the old key, under the same
+/// name.
 pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
-    // A failed verification is inconclusive for RSA-PSS and unusual RSA key sizes. The `ring` crate reports an unsupported salt or key
-    // length with the same error as a wrong signature.
+    // A failed verification is inconclusive for RSA-PSS and unusual RSA key sizes. The `ring` crate reports
+    // an unsupported salt or key length with the same error as a wrong signature.
     let is_unusual = certificate.signature_algorithm.algorithm == OID_PKCS1_RSASSAPSS
         || matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if !(2048..=8192).contains(&key.key_size()));
     is_self_issued(certificate)

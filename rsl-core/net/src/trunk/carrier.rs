@@ -40,7 +40,8 @@ pub(super) struct Carrier {
 }
 
 impl Carrier {
-    /// Creates the `Carrier` that reads and writes a trunk's socket. `received` holds the bytes that were already read from the socket.
+    /// Creates the `Carrier` that reads and writes a trunk's socket. `received` holds the bytes that were
+    /// already read from the socket.
     pub(super) fn new(
         trunks: Arc<Trunks>,
         id: TrunkId,
@@ -52,8 +53,8 @@ impl Carrier {
         input.resize(received.len() + READ_BUFFER, 0);
         let filled = received.len();
         let output = Vec::new();
-        // Assume at first that the socket is readable and writable, because the event loop drops any event that arrives before this
-        // `Carrier` is registered.
+        // Assume at first that the socket is readable and writable, because the event loop drops any event
+        // that arrives before this `Carrier` is registered.
         let readable = true;
         let writable = true;
         let _not_inherited = crate::descriptors::NotInherited::new(&socket);
@@ -111,7 +112,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// Writes the rest of `output` to the socket. If that completes, takes the trunk's next pending bytes and starts writing them.
+    /// Writes the rest of `output` to the socket. If that completes, takes the trunk's next pending bytes and
+    /// starts writing them.
     fn write(&mut self) -> io::Result<()> {
         if self.complete_write()? {
             self.trunks.table.lock().take_output(self.id, &mut self.output);
@@ -141,7 +143,8 @@ impl Carrier {
     }
 }
 
-/// Whether the error only means that the socket is not ready yet. Some systems return `NotConnected` while a socket is connecting.
+/// Whether the error only means that the socket is not ready yet. Some systems return `NotConnected` while a
+/// socket is connecting.
 fn must_wait(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
 }

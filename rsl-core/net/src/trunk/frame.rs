@@ -1,4 +1,5 @@
-//! The wire format of a trunk. The connecting side sends a hello message, and then both sides send frames [V7-28].
+//! The wire format of a trunk. The connecting side sends a hello message, and then both sides send
+//! frames [V7-28].
 
 use std::io;
 
@@ -6,8 +7,8 @@ use bytes::{Buf, BufMut};
 
 use crate::wire::LaneAddress;
 
-/// The prefix of a hello message and of a lane address. It cannot be mistaken for a packet header, because it would encode a length above
-/// every limit.
+/// The prefix of a hello message and of a lane address. It cannot be mistaken for a packet header, because it
+/// would encode a length above every limit.
 const MAGIC: &[u8; 8] = b"RSLTRUNK";
 /// The size of a frame without its payload.
 const HEADER: usize = 20;
@@ -16,8 +17,8 @@ pub(super) const MOST_BYTES: usize = 64 * 1024;
 /// A frame with this value in its length field closes its lane (a stream on the trunk).
 const CLOSES: u32 = u32::MAX;
 
-/// Encodes the hello message that opens a trunk. `lane` is the receiver's number for a lane, which is the stream of one pair of replicas on
-/// the trunk.
+/// Encodes the hello message that opens a trunk. `lane` is the receiver's number for a lane, which is the
+/// stream of one pair of replicas on the trunk.
 pub(super) fn hello(lane: u64) -> Vec<u8> {
     [*MAGIC, lane.to_le_bytes()].concat()
 }

@@ -1,4 +1,5 @@
-//! One end of a lane on a trunk. The lane carries the packets of one pair of replicas over the shared TCP connection.
+//! One end of a lane on a trunk. The lane carries the packets of one pair of replicas over the shared TCP
+//! connection.
 
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -23,7 +24,8 @@ pub(super) struct TrunkLane {
     place: Place,
     /// The id of the lane. It is random, because anyone who knows it can send on the lane.
     number: u64,
-    /// The local and the remote address of the packet connection. They are set only at the end that offers the lane.
+    /// The local and the remote address of the packet connection. They are set only at the end that offers
+    /// the lane.
     path: Option<(Ipv4Addr, SocketAddrV4)>,
 }
 
@@ -66,7 +68,8 @@ impl Lane for TrunkLane {
             table.connect(self.number, peer, Some(trunk));
             return Ok(());
         }
-        // Connect to the peer's packet port. The peer recognizes the connection as a trunk, so trunks need no port of their own.
+        // Connect to the peer's packet port. The peer recognizes the connection as a trunk, so trunks need no
+        // port of their own.
         let socket = TcpStream::from_std(limits::open_reserved(|| socket::connect(local, remote))?);
         let place = self.place.beside();
         let trunk = table.add_trunk(place.clone(), Some(route), frame::hello(peer));
@@ -93,8 +96,8 @@ impl Lane for TrunkLane {
     }
 }
 
-/// Registration only records which event-loop client to notify. A `TrunkLane` has no socket of its own, so its events come from the event
-/// loop, not from the operating system.
+/// Registration only records which event-loop client to notify. A `TrunkLane` has no socket of its own, so
+/// its events come from the event loop, not from the operating system.
 impl Source for TrunkLane {
     fn register(&mut self, _: &Registry, token: Token, _: Interest) -> io::Result<()> {
         self.trunks.table.lock().set_owner(self.number, Some((self.place.clone(), token)));

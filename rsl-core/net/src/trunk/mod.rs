@@ -1,8 +1,8 @@
 //! Trunks: one TCP connection carries the packets of many replicas between two processes.
 //!
-//! Without trunks, a process with a hundred sets spends a third of its processor time on system calls for packets. On a trunk, all packets
-//! of a round of the event loop share one system call. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the
-//! trunk.
+//! Without trunks, a process with a hundred sets spends a third of its processor time on system calls for
+//! packets. On a trunk, all packets of a round of the event loop share one system call. Each pair of replicas
+//! keeps its own connection, and has a [lane](super::lane) on the trunk.
 //!
 //! | file | job |
 //! |---|---|
@@ -32,8 +32,8 @@ use self::table::Table;
 use super::lane::Lane;
 use crate::threads::event_loop::Place;
 
-/// The minimum number of replicas in a process for it to offer trunks. With fewer replicas, packets could seldom share a write, so a trunk
-/// would only add overhead.
+/// The minimum number of replicas in a process for it to offer trunks. With fewer replicas, packets could
+/// seldom share a write, so a trunk would only add overhead.
 pub const FEWEST_REPLICAS: usize = 8;
 
 /// All trunks of one runtime. Two runtimes in the same process are treated as separate processes.
@@ -56,8 +56,8 @@ impl Trunks {
         Ok(Arc::new(Trunks { id: random()?, table: Mutex::default(), replicas: AtomicUsize::new(0) }))
     }
 
-    /// Creates a `Trunks` that simulates a separate process with `FEWEST_REPLICAS` replicas, which is enough for it to offer trunks to its
-    /// peers.
+    /// Creates a `Trunks` that simulates a separate process with `FEWEST_REPLICAS` replicas, which is enough
+    /// for it to offer trunks to its peers.
     pub fn of_busy_process() -> io::Result<Arc<Trunks>> {
         Trunks::new().inspect(|trunks| trunks.replicas.store(FEWEST_REPLICAS, Ordering::Relaxed))
     }
@@ -96,17 +96,18 @@ impl Access {
         self.trunks.replicas.load(Ordering::Relaxed) >= FEWEST_REPLICAS
     }
 
-    /// Creates one end of a lane. The replica that offers the lane passes the local and remote address of its packet connection as `path`,
-    /// so that the trunk uses the same network.
+    /// Creates one end of a lane. The replica that offers the lane passes the local and remote address of its
+    /// packet connection as `path`, so that the trunk uses the same network.
     pub(super) fn open(&self, path: Option<(Ipv4Addr, SocketAddrV4)>) -> io::Result<Box<dyn Lane>> {
         Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place.clone(), random()?, path)))
     }
 
-    /// Turns an accepted connection into a trunk. `socket` must not be registered with a poller. `received` holds the bytes already read.
+    /// Turns an accepted connection into a trunk. `socket` must not be registered with a poller. `received`
+    /// holds the bytes already read.
     ///
     /// # Errors
-    /// When `received` does not hold the number of a lane (a stream between two replicas) that waits for a trunk. This keeps strangers out,
-    /// because only the member that has offered the lane knows that number.
+    /// When `received` does not hold the number of a lane (a stream between two replicas) that waits for a
+    /// trunk. This keeps strangers out, because only the member that has offered the lane knows that number.
     pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
         let (lane, rest) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
         let mut table = self.trunks.table.lock();

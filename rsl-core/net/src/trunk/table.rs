@@ -1,6 +1,8 @@
-//! The buffers and flow control of all trunks in a process, and of the lanes (streams) on them. This module does no I/O.
+//! The buffers and flow control of all trunks in a process, and of the lanes (streams) on them. This module
+//! does no I/O.
 //!
-//! Each lane has its own flow-control window. A trunk's socket can therefore always be read, and a paused replica blocks no other replica.
+//! Each lane has its own flow-control window. A trunk's socket can therefore always be read, and a paused
+//! replica blocks no other replica.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice, Read as _};
@@ -11,17 +13,18 @@ use mio::Token;
 use super::frame::{Frame, MOST_BYTES};
 use crate::threads::event_loop::Place;
 
-/// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It roughly matches the largest size of
-/// socket buffers [V7-28].
+/// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It
+/// roughly matches the largest size of socket buffers [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// The maximum number of bytes that one lane (the stream of one pair of replicas) may add to a single write on its trunk. This limits how
-/// long the lane delays other lanes.
+/// The maximum number of bytes that one lane (the stream of one pair of replicas) may add to a single write
+/// on its trunk. This limits how long the lane delays other lanes.
 pub(super) const SHARE: usize = 256 * 1024;
-/// The maximum capacity that a lane's buffer keeps once it is empty. A lane is the stream of one pair of replicas on a trunk.
+/// The maximum capacity that a lane's buffer keeps once it is empty. A lane is the stream of one pair of
+/// replicas on a trunk.
 const KEPT_BUFFER: usize = 16 * 1024;
 
-/// Why a lane (the stream of one pair of replicas on a trunk) cannot be used. These errors are not logged as warnings, because a closed
-/// trunk is reported once for all its lanes.
+/// Why a lane (the stream of one pair of replicas on a trunk) cannot be used. These errors are not logged as
+/// warnings, because a closed trunk is reported once for all its lanes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -43,8 +46,8 @@ impl From<NoLane> for io::Error {
     }
 }
 
-/// Identifies a trunk's remote process, and its local and remote IP addresses. Connections share a trunk only if all three match, so that a
-/// trunk never moves a set's traffic to a different network.
+/// Identifies a trunk's remote process, and its local and remote IP addresses. Connections share a trunk only
+/// if all three match, so that a trunk never moves a set's traffic to a different network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
     process: u64,
@@ -74,13 +77,15 @@ pub(super) struct Table {
 struct Trunk {
     /// The event-loop handle of the `Carrier` that owns the trunk's socket.
     place: Place,
-    /// The remote process and the IP addresses of this trunk, or `None` if the remote process opened the trunk.
+    /// The remote process and the IP addresses of this trunk, or `None` if the remote process opened the
+    /// trunk.
     route: Option<Route>,
     /// The encoded frames that wait to be written to the trunk's socket.
     out: Vec<u8>,
     /// The number of times that the `Carrier` has taken the buffer `out` for writing.
     round: u64,
-    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of `SHARE` bytes to `out`.
+    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of `SHARE`
+    /// bytes to `out`.
     blocked: Vec<u64>,
     lanes: usize,
 }
@@ -92,19 +97,21 @@ struct End {
     owner: Option<(Place, Token)>,
     /// The lane number of the remote end.
     peer: u64,
-    /// Whether the lane is waiting to be assigned to a trunk. It is assigned to the trunk on which the peer's first frame arrives.
+    /// Whether the lane is waiting to be assigned to a trunk. It is assigned to the trunk on which the peer's
+    /// first frame arrives.
     is_waiting: bool,
     trunk: Option<TrunkId>,
     has_ended: bool,
     inbox: VecDeque<u8>,
-    /// `read` counts the bytes read at this end. `reported` is the last such count that was sent to the remote end.
+    /// `read` counts the bytes read at this end. `reported` is the last such count that was sent to the
+    /// remote end.
     read: u64,
     reported: u64,
     /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
     written: u64,
     confirmed: u64,
-    /// Tracks this lane's quota as `(round, bytes)`. `round` is the value of `Trunk::round` at the lane's last write. `bytes` is how much
-    /// the lane added to the trunk's output during that round.
+    /// Tracks this lane's quota as `(round, bytes)`. `round` is the value of `Trunk::round` at the lane's
+    /// last write. `bytes` is how much the lane added to the trunk's output during that round.
     share: (u64, usize),
 }
 
@@ -154,8 +161,8 @@ impl Table {
         self.ends.entry(lane).and_modify(|end| end.owner = owner);
     }
 
-    /// Connects `lane` to the remote lane `peer`. If `trunk` is `None`, the lane will use the trunk on which the peer's first frame
-    /// arrives.
+    /// Connects `lane` to the remote lane `peer`. If `trunk` is `None`, the lane will use the trunk on which
+    /// the peer's first frame arrives.
     pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
         self.ends.entry(lane).and_modify(|end| {
             end.peer = peer;
@@ -192,7 +199,8 @@ impl Table {
         }
     }
 
-    /// Queues bytes from `buffers` for sending on `lane`, and returns their number. See [`Lane::write`](super::Lane::write).
+    /// Queues bytes from `buffers` for sending on `lane`, and returns their number. See
+    /// [`Lane::write`](super::Lane::write).
     pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
@@ -218,7 +226,8 @@ impl Table {
         Ok(length)
     }
 
-    /// Reads received bytes of `lane` into `buffer`, and returns their number. See [`Lane::read`](super::Lane::read).
+    /// Reads received bytes of `lane` into `buffer`, and returns their number. See
+    /// [`Lane::read`](super::Lane::read).
     pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).ok_or(NoLane::Ended)?;
         if end.inbox.is_empty() {
@@ -228,8 +237,8 @@ impl Table {
         }
         let count = end.inbox.read(buffer)?;
         end.read += count as u64;
-        // For flow control, outgoing frames tell the peer how many bytes were read here. Send an empty frame just for that purpose only
-        // when the unreported bytes reach a quarter of the window.
+        // For flow control, outgoing frames tell the peer how many bytes were read here. Send an empty frame
+        // just for that purpose only when the unreported bytes reach a quarter of the window.
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
@@ -238,12 +247,14 @@ impl Table {
         Ok(count)
     }
 
-    /// Returns how many of the bytes written to `lane` the remote end has read. See [`Lane::confirmed`](super::Lane::confirmed).
+    /// Returns how many of the bytes written to `lane` the remote end has read. See
+    /// [`Lane::confirmed`](super::Lane::confirmed).
     pub(super) fn confirmed(&self, lane: u64) -> u64 {
         self.ends.get(&lane).map_or(0, |end| end.confirmed)
     }
 
-    /// Creates a trunk whose socket is served by the event loop `place`. `first` holds the first bytes to send.
+    /// Creates a trunk whose socket is served by the event loop `place`. `first` holds the first bytes to
+    /// send.
     pub(super) fn add_trunk(&mut self, place: Place, route: Option<Route>, first: Vec<u8>) -> TrunkId {
         self.next_trunk += 1;
         let trunk = Trunk { place, route, out: first, round: 0, blocked: Vec::new(), lanes: 0 };
@@ -255,7 +266,8 @@ impl Table {
         self.trunks.iter().find(|(_, trunk)| trunk.route == Some(route)).map(|(id, _)| *id)
     }
 
-    /// Swaps the trunk's pending output with the empty `buffer`, and wakes the lanes that were waiting to write.
+    /// Swaps the trunk's pending output with the empty `buffer`, and wakes the lanes that were waiting to
+    /// write.
     pub(super) fn take_output(&mut self, id: TrunkId, buffer: &mut Vec<u8>) {
         assert!(buffer.is_empty(), "the last write is complete");
         let Some(trunk) = self.trunks.get_mut(&id) else { return };
@@ -292,7 +304,8 @@ impl Table {
         is_unused
     }
 
-    /// Removes a trunk and closes its lanes, which are the streams that it carries. Returns the number of those lanes.
+    /// Removes a trunk and closes its lanes, which are the streams that it carries. Returns the number of
+    /// those lanes.
     pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
         for end in self.ends.values_mut().filter(|end| end.trunk == Some(id)) {
             end.end();

@@ -1,7 +1,8 @@
 //! Decides which sources a replica asks for a copy of the state, and for how long [XFER-52].
 //!
-//! If a source sends only keep-alives, the receiver cannot tell whether the source's application is slow or hangs. So the receiver keeps
-//! waiting for that source, asks the next source in parallel, and takes the copy that arrives first.
+//! If a source sends only keep-alives, the receiver cannot tell whether the source's application is slow or
+//! hangs. So the receiver keeps waiting for that source, asks the next source in parallel, and takes the copy
+//! that arrives first.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,21 +12,23 @@ use crate::engine::Limits;
 use crate::files::Watch;
 use crate::types::Instant;
 
-/// A replica that needs a copy of the state asks its sources in passes. This is the minimum time between the starts of two passes.
+/// A replica that needs a copy of the state asks its sources in passes. This is the minimum time between the
+/// starts of two passes.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// How long to wait for a copy of the state from a source that runs an earlier release. Such a source sends no keep-alives while its
-/// application prepares the copy.
+/// How long to wait for a copy of the state from a source that runs an earlier release. Such a source sends
+/// no keep-alives while its application prepares the copy.
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a replica that needs a copy of the state waits for a source that sends only keep-alives. After that, the primary must also
-/// supply a copy, even if the primary has to pause execution.
+/// How long a replica that needs a copy of the state waits for a source that sends only keep-alives. After
+/// that, the primary must also supply a copy, even if the primary has to pause execution.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 
-/// Tracks a replica's attempts to fetch a copy of the application's state. A value of type `S` identifies a source of the copy.
+/// Tracks a replica's attempts to fetch a copy of the application's state. A value of type `S` identifies a
+/// source of the copy.
 #[derive(Debug)]
 pub struct Attempts<S> {
     timeout: Duration,
-    /// `round` holds the sources that have not been asked yet in the current pass over all sources. `next_round` is the earliest time at
-    /// which the next pass may start.
+    /// `round` holds the sources that have not been asked yet in the current pass over all sources.
+    /// `next_round` is the earliest time at which the next pass may start.
     round: VecDeque<S>,
     next_round: Instant,
     /// The sources that have stalled, the most recent last.
@@ -66,8 +69,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
         now.since(self.moved_at.unwrap_or(now))
     }
 
-    /// Cancels the attempts to copy the state that are no longer useful, and may start a new attempt. The caller must call this often, and
-    /// report received bytes to each attempt's [`Watch`]. Once all sources have been tried, `sources` supplies a new list, best first.
+    /// Cancels the attempts to copy the state that are no longer useful, and may start a new attempt. The
+    /// caller must call this often, and report received bytes to each attempt's [`Watch`]. Once all sources
+    /// have been tried, `sources` supplies a new list, best first.
     pub fn poll(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
         self.note_progress(now);
         self.give_up_silent(now);
@@ -84,7 +88,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
         let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
         let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
-        // If this source has stalled before, ask the next source at once instead of waiting for another timeout.
+        // If this source has stalled before, ask the next source at once instead of waiting for another
+        // timeout.
         let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
         let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
         let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
@@ -113,17 +118,17 @@ impl<S: Copy + PartialEq> Attempts<S> {
         }
     }
 
-    /// Updates the progress of each attempt to copy the state. Once an attempt has made steady progress for a whole timeout, the attempts
-    /// that are behind it are cancelled. The progress must be steady, so that a nearly stalled attempt cannot displace one that is catching
-    /// up.
+    /// Updates the progress of each attempt to copy the state. Once an attempt has made steady progress for a
+    /// whole timeout, the attempts that are behind it are cancelled. The progress must be steady, so that a
+    /// nearly stalled attempt cannot displace one that is catching up.
     fn note_progress(&mut self, now: Instant) {
         let mut foremost = 0;
         let moved_at = self.moved_at.get_or_insert(now);
         for attempt in &mut self.running {
             let watch = &attempt.watch;
             let steps = attempt.watch.steps();
-            // The receiver does not read from the source while it is busy with its own disk. Do not count that time as silence from the
-            // source.
+            // The receiver does not read from the source while it is busy with its own disk. Do not count
+            // that time as silence from the source.
             if watch.arrived() > attempt.arrived || watch.is_busy() {
                 attempt.arrived = watch.arrived();
                 attempt.heard_at = now;
@@ -133,8 +138,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
             if steps > attempt.steps || watch.is_busy() {
                 attempt.is_alone_until = now + self.timeout;
-                // Count this as progress only if part of the state has arrived, because `is_busy` is also true while the receiver reads a
-                // reply that refuses the copy.
+                // Count this as progress only if part of the state has arrived, because `is_busy` is also
+                // true while the receiver reads a reply that refuses the copy.
                 if steps > 0 {
                     *moved_at = now;
                 }
@@ -153,8 +158,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// Removes the oldest entries of `stalled` that are not among the current sources in `present`. A few such entries are kept, because a
-    /// former source becomes a source again if it invites this replica again.
+    /// Removes the oldest entries of `stalled` that are not among the current sources in `present`. A few
+    /// such entries are kept, because a former source becomes a source again if it invites this replica
+    /// again.
     fn forget_former(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);
@@ -165,9 +171,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
         });
     }
 
-    /// Cancels the attempts to copy the state that have timed out. A silent source may run an earlier release, which sends no keep-alives,
-    /// so the oldest attempt on that source gets a longer timeout. Meanwhile, new attempts on the same source are made, in case the oldest
-    /// attempt's connection is dead.
+    /// Cancels the attempts to copy the state that have timed out. A silent source may run an earlier
+    /// release, which sends no keep-alives, so the oldest attempt on that source gets a longer timeout.
+    /// Meanwhile, new attempts on the same source are made, in case the oldest attempt's connection is dead.
     fn give_up_silent(&mut self, now: Instant) {
         for (at, attempt) in self.running.iter().enumerate() {
             let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);

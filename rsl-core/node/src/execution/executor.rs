@@ -8,7 +8,8 @@ use crate::shared::{Cookie, NodeState, Notification, Refused, Step};
 use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Vote;
 
-/// Committed log entries that are no longer in memory are read from disk in chunks of this many bytes [PROTO-135].
+/// Committed log entries that are no longer in memory are read from disk in chunks of this many
+/// bytes [PROTO-135].
 const READ_BACK_BYTES: u64 = 1 << 20;
 
 /// Calls the application of a node.
@@ -26,11 +27,13 @@ pub struct Executor<'a> {
 pub enum Performed {
     /// The driver has nothing more to do.
     Done,
-    /// For the statistics: a decree was executed. The values are its number of requests, and when it was queued.
+    /// For the statistics: a decree was executed. The values are its number of requests, and when it was
+    /// queued.
     Executed(u32, Instant),
     /// For the statistics: this many bytes were read back from the log.
     ReadBack(u64),
-    /// The save continues in the background. Another thread must pass this value to [`Executor::save_snapshot`].
+    /// The save continues in the background. Another thread must pass this value to
+    /// [`Executor::save_snapshot`].
     Snapshot(Box<SnapshotSave>),
 }
 
@@ -64,8 +67,8 @@ impl Executor<'_> {
         Performed::Done
     }
 
-    /// Delivers all notifications while holding the callback lock. A fast read that takes the same lock therefore cannot run between a role
-    /// change and the aborts of requests that the change causes.
+    /// Delivers all notifications while holding the callback lock. A fast read that takes the same lock
+    /// therefore cannot run between a role change and the aborts of requests that the change causes.
     pub fn deliver(&self, notifications: impl IntoIterator<Item = Notification>) {
         let _lock = self.state.callbacks.exclusive();
         for notification in notifications {
@@ -104,7 +107,8 @@ impl Executor<'_> {
         self.driver.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
     }
 
-    /// Passes one decree to the application. Returns whether a request asked for a checkpoint [PROTO-136] [PROTO-137].
+    /// Passes one decree to the application. Returns whether a request asked for a
+    /// checkpoint [PROTO-136] [PROTO-137].
     fn execute_vote(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) -> bool {
         let decree = vote.decree();
         if decree == self.state.progress.executed() {
@@ -152,16 +156,16 @@ impl Executor<'_> {
         state.stored.execute(decree, || self.host.execute(vote, &mut cookie))
     }
 
-    /// Applies an executed reconfiguration. The application sees the new configuration inside the notification and
-    /// afterwards [API-93].
+    /// Applies an executed reconfiguration. The application sees the new configuration inside the
+    /// notification and afterwards [API-93].
     pub(super) fn change_configuration(&self, configuration: Configuration, change: Option<ChangeToken>) {
         *self.state.configuration.lock() = configuration;
         let cookie = change.map(|token| Cookie(token.0)).filter(|cookie| *cookie != Cookie::OPERATOR);
         self.host.notify(Notification::ConfigurationChanged(cookie.unwrap_or(Cookie::NONE)));
     }
 
-    /// Reads a portion of votes from the log. The replica stops if a vote is unreadable or differs from the committed one: the log is
-    /// damaged then, so the promises in it cannot be trusted [HARD-376] [V7-47].
+    /// Reads a portion of votes from the log. The replica stops if a vote is unreadable or differs from the
+    /// committed one: the log is damaged then, so the promises in it cannot be trusted [HARD-376] [V7-47].
     fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
         let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
         let read = disk.read_votes(first, last, READ_BACK_BYTES).map_err(|error| error.to_string()).and_then(

@@ -13,7 +13,8 @@ use crate::wire::Vote;
 /// A function that saves a snapshot of the state while execution continues.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
-/// Loads a saved state into a fresh object. The error says how the result differs from the state that was saved.
+/// Loads a saved state into a fresh object. The error says how the result differs from the state that was
+/// saved.
 type Load = Box<dyn FnOnce(&mut dyn Read) -> Result<(), String> + Send>;
 
 /// The test load that a checkpoint must pass before it is published under its final name [V7-59].
@@ -25,11 +26,12 @@ pub struct Proof {
 
 /// The application: a `Replicated`, or the callbacks of a `StateMachine`.
 pub trait Host {
-    /// Loads the state from a checkpoint. Without a checkpoint, a state in memory starts empty, and a state on disk stays as it is.
+    /// Loads the state from a checkpoint. Without a checkpoint, a state in memory starts empty, and a state
+    /// on disk stays as it is.
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool;
 
-    /// Executes the requests of one log entry, and calls `cookies` to get the cookie of each request. Returns whether any request has asked
-    /// for a checkpoint.
+    /// Executes the requests of one log entry, and calls `cookies` to get the cookie of each request. Returns
+    /// whether any request has asked for a checkpoint.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool;
 
     /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
@@ -58,7 +60,8 @@ pub trait Host {
 
 /// The interface through which the execution thread reaches the replica's other threads.
 pub trait ExecutionDriver {
-    /// Posts an event to the event loop. If the event is not urgent, it may wait until the loop wakes up for another reason.
+    /// Posts an event to the event loop. If the event is not urgent, it may wait until the loop wakes up for
+    /// another reason.
     fn post(&self, event: Event, is_urgent: bool);
 
     /// Whether the start is complete, and the replica has not ended.
@@ -70,7 +73,8 @@ pub trait ExecutionDriver {
     /// Reports that the restarting replica is about to replay this vote.
     fn replaying(&self, _: &Vote) {}
 
-    /// Reports that a decree is completely executed, or skipped because a state on disk contains it. Reads may be waiting for this.
+    /// Reports that a decree is completely executed, or skipped because a state on disk contains it. Reads
+    /// may be waiting for this.
     fn finished(&self, vote: &Vote);
 
     /// Rechecks the waiting reads, because a save has begun or ended, or a copied state has arrived.
@@ -88,8 +92,9 @@ pub trait ExecutionDisk {
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Saved;
 
-    /// Reads the votes of consecutive decrees from `first` to at most `last`. Returns at least one vote, and about
-    /// `bytes` bytes of votes if there are more. If the log contains several votes for a decree, the last one counts.
+    /// Reads the votes of consecutive decrees from `first` to at most `last`. Returns at least one vote, and
+    /// about `bytes` bytes of votes if there are more. If the log contains several votes for a decree, the
+    /// last one counts.
     ///
     /// # Errors
     /// When the log is damaged.

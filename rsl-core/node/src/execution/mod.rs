@@ -1,5 +1,5 @@
-//! The half of a node that calls the application. It runs on a different thread from the event loop, so that a slow callback does not delay
-//! replication.
+//! The half of a node that calls the application. It runs on a different thread from the event loop, so that
+//! a slow callback does not delay replication.
 //!
 //! [`ExecutionOrder`](crate::ExecutionOrder) chooses the next step, and an [`Executor`] performs that step.
 

@@ -41,7 +41,8 @@ impl<'a> Restoring<'a> {
         Restoring { resumes: true, ..Restoring::for_replay(executor, directory) }
     }
 
-    /// Creates a `Restoring` for an offline replay. Such a replay never resumes from an existing state on disk.
+    /// Creates a `Restoring` for an offline replay. Such a replay never resumes from an existing state on
+    /// disk.
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         let provenance = Provenance::default();
@@ -49,8 +50,8 @@ impl<'a> Restoring<'a> {
         Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
-    /// Returns whether the application must load the checkpoint. It need not if its state on disk is already recent enough, or if a repair
-    /// of the state is pending.
+    /// Returns whether the application must load the checkpoint. It need not if its state on disk is already
+    /// recent enough, or if a repair of the state is pending.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host, .. } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
@@ -77,9 +78,9 @@ impl<'a> Restoring<'a> {
         Ok(!self.is_under_repair(reached) && needs)
     }
 
-    /// Before the replay, scans the log for entries that refer to earlier decrees, such as agreed digests and an operator's instructions to
-    /// skip a command. Skips are also stored in a separate file, but the logs may have been copied here without that
-    /// file [V7-58] [V7-53] [V7-52].
+    /// Before the replay, scans the log for entries that refer to earlier decrees, such as agreed digests and
+    /// an operator's instructions to skip a command. Skips are also stored in a separate file, but the logs
+    /// may have been copied here without that file [V7-58] [V7-53] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
@@ -89,8 +90,9 @@ impl<'a> Restoring<'a> {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
                 service.read_ahead(vote);
             });
-            // Also read the library's own records, such as agreed digests, from entries that may be uncommitted. These records are valid
-            // anyway, because a primary proposes them only for decrees that are already committed.
+            // Also read the library's own records, such as agreed digests, from entries that may be
+            // uncommitted. These records are valid anyway, because a primary proposes them only for decrees
+            // that are already committed.
             let unproved = end.unproved.iter().flat_map(Vote::request_slices);
             for kind in unproved.filter_map(Kind::about_the_past) {
                 service.note_record(kind);
@@ -99,8 +101,8 @@ impl<'a> Restoring<'a> {
         }
     }
 
-    /// Returns whether the application must wait for a repair instead of loading its local state. That state ends at decree
-    /// `reached` [V7-50] [V7-52].
+    /// Returns whether the application must wait for a repair instead of loading its local state. That state
+    /// ends at decree `reached` [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
         state.service.execution_record.pass(reached);
@@ -199,8 +201,9 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
-        // Do not check commands before the last fork of the history for unknown fields. A fork means that an operator restored or recovered
-        // the set, and did so in order to run this build on those commands [V7-53].
+        // Do not check commands before the last fork of the history for unknown fields. A fork means that an
+        // operator restored or recovered the set, and did so in order to run this build on those
+        // commands [V7-53].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

@@ -1,5 +1,5 @@
-//! Saves and verifies checkpoints. The work runs concurrently with execution if that cannot disturb the application, and between two
-//! decrees otherwise.
+//! Saves and verifies checkpoints. The work runs concurrently with execution if that cannot disturb the
+//! application, and between two decrees otherwise.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -25,8 +25,8 @@ enum SaveStage {
 }
 
 impl Executor<'_> {
-    /// Starts to save a checkpoint. Fast reads may run during the save. Decrees are executed during the save only if the application
-    /// provides a snapshot [XFER-36] [XFER-37].
+    /// Starts to save a checkpoint. Fast reads may run during the save. Decrees are executed during the save
+    /// only if the application provides a snapshot [XFER-36] [XFER-37].
     pub(super) fn save(
         &self,
         request: SaveRequest,
@@ -35,8 +35,8 @@ impl Executor<'_> {
     ) -> Performed {
         if !self.state.allows_saving() {
             self.end_save(SaveOutcome::Refused);
-            // `SaveOutcome::Refused` makes the engine disable checkpoints. If the application has allowed them again in the meantime,
-            // re-enable them in the engine.
+            // `SaveOutcome::Refused` makes the engine disable checkpoints. If the application has allowed
+            // them again in the meantime, re-enable them in the engine.
             if self.state.allows_saving() {
                 self.driver.post(Event::Command(Command::AllowSaveState(true)), true);
             }
@@ -65,9 +65,9 @@ impl Executor<'_> {
         self.end_save(SaveOutcome::Failed);
     }
 
-    /// Continues a save concurrently with execution. The execution thread may be waiting for the save, so the driver must wake that thread
-    /// afterwards. Returns the save if it is still waiting for an agreed digest. The driver then calls this method again after a short
-    /// pause.
+    /// Continues a save concurrently with execution. The execution thread may be waiting for the save, so the
+    /// driver must wake that thread afterwards. Returns the save if it is still waiting for an agreed digest.
+    /// The driver then calls this method again after a short pause.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
         let SnapshotSave { request, stage } = save;
         let draft = match stage {
@@ -99,8 +99,8 @@ impl Executor<'_> {
         None
     }
 
-    /// Returns `Ok(draft)` while the checkpoint must wait for the members to agree on a digest. Otherwise publishes or discards the
-    /// checkpoint, and returns that final outcome as `Err` [V7-58].
+    /// Returns `Ok(draft)` while the checkpoint must wait for the members to agree on a digest. Otherwise
+    /// publishes or discards the checkpoint, and returns that final outcome as `Err` [V7-58].
     fn hold_or_publish(
         &self,
         request: &SaveRequest,
@@ -111,8 +111,8 @@ impl Executor<'_> {
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
             return Err(files.publish(draft));
         }
-        // Keep waiting for an agreed digest only if execution can advance. If a second save blocks execution, this replica never reaches
-        // the log entry with that digest.
+        // Keep waiting for an agreed digest only if execution can advance. If a second save blocks execution,
+        // this replica never reaches the log entry with that digest.
         let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
         if !self.state.order.lock().stands_at_save() && !is_wrong {
             return Ok(draft);
@@ -122,8 +122,8 @@ impl Executor<'_> {
         Err(Saved::Failed)
     }
 
-    /// Whether the replica is shutting down. A save that the shutdown interrupts counts as refused instead of failed, so that it raises no
-    /// alert.
+    /// Whether the replica is shutting down. A save that the shutdown interrupts counts as refused instead of
+    /// failed, so that it raises no alert.
     fn is_ending(&self) -> bool {
         self.state.service.is_abandoned() || !self.state.order.lock().has_loop()
     }
@@ -134,7 +134,8 @@ impl Executor<'_> {
         if self.is_state_ahead() { None } else { Some(proof) }
     }
 
-    /// Verifies the unpublished checkpoint with `proof`, and returns the checkpoint unless that check fails [V7-59].
+    /// Verifies the unpublished checkpoint with `proof`, and returns the checkpoint unless that check
+    /// fails [V7-59].
     fn prove(&self, draft: Draft, proof: Option<Proof>, disk: &dyn ExecutionDisk) -> Result<Draft, Saved> {
         let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
         let mut is_cut_short = false;
@@ -175,8 +176,8 @@ impl Executor<'_> {
         self.host.snapshot()
     }
 
-    /// Returns the log entry to store in the checkpoint's header. Its decree must directly follow the last decree in the saved
-    /// state [XFER-34] [PROTO-24].
+    /// Returns the log entry to store in the checkpoint's header. Its decree must directly follow the last
+    /// decree in the saved state [XFER-34] [PROTO-24].
     fn next_vote(
         &self,
         request: &SaveRequest,
@@ -202,7 +203,8 @@ impl Executor<'_> {
             .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
     }
 
-    /// Writes the state while execution is paused. Returns the remaining steps of the save, if they can run concurrently with execution.
+    /// Writes the state while execution is paused. Returns the remaining steps of the save, if they can run
+    /// concurrently with execution.
     fn save_here(
         &self,
         request: &SaveRequest,
@@ -227,7 +229,8 @@ impl Executor<'_> {
         stage.map_err(|outcome| self.end_save(outcome)).ok()
     }
 
-    /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on disk.
+    /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on
+    /// disk.
     pub(super) fn write_state(&self, into: &mut dyn Write) -> SaveAnswer {
         if self.is_state_ahead() {
             return SaveAnswer::Failed;
@@ -249,8 +252,8 @@ impl Executor<'_> {
         !self.state.stored.is_on() && self.state.progress.executed() < self.state.stored.skips_through()
     }
 
-    /// Asks the application to make its state on disk durable. The replica stops if that fails, or if the state is missing a decree that
-    /// was executed.
+    /// Asks the application to make its state on disk durable. The replica stops if that fails, or if the
+    /// state is missing a decree that was executed.
     pub(super) fn sync_store(&self) -> io::Result<StoredPosition> {
         let stored = self.host.stored_position().and_then(|said| self.state.stored.check(said));
         stored.inspect_err(|error| self.fail(format!("its state is not durable: {error}")))
@@ -269,8 +272,8 @@ impl Executor<'_> {
     }
 }
 
-/// Writes a checkpoint without publishing it. If there is nothing left to publish, for example after a failure, returns the final outcome
-/// of the save as `Err`.
+/// Writes a checkpoint without publishing it. If there is nothing left to publish, for example after a
+/// failure, returns the final outcome of the save as `Err`.
 fn draft(
     request: &SaveRequest,
     next_vote: &Vote,

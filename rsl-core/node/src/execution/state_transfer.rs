@@ -1,8 +1,8 @@
 //! Sends and receives copies of an application state that is kept on disk.
 //!
-//! If a replica's state is older than its checkpoint, the replica executes nothing until it has received a copy. It keeps storing new log
-//! entries meanwhile, so it can catch up however long the copy takes. A `Replicated` service uses the same transfer to repair its state,
-//! even if that state is in memory.
+//! If a replica's state is older than its checkpoint, the replica executes nothing until it has received a
+//! copy. It keeps storing new log entries meanwhile, so it can catch up however long the copy takes. A
+//! `Replicated` service uses the same transfer to repair its state, even if that state is in memory.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
@@ -22,14 +22,14 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// The maximum size, in bytes, of the trailer that follows the state in a transfer.
 const LONGEST_TRAILER: u64 = 4096;
-/// If the source sent no ballot, the replica waits this long for the copy's decree to commit, and then discards the copy. Waiting forever
-/// could deadlock, because the commit may need this replica's vote.
+/// If the source sent no ballot, the replica waits this long for the copy's decree to commit, and then
+/// discards the copy. Waiting forever could deadlock, because the commit may need this replica's vote.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
-/// A consistent view of the application's state, taken between two decrees. If the application offers no snapshot, execution pauses until
-/// this value is dropped.
+/// A consistent view of the application's state, taken between two decrees. If the application offers no
+/// snapshot, execution pauses until this value is dropped.
 pub struct WholeState<'a> {
     /// The last decree that the state contains.
     pub decree: Decree,
@@ -98,8 +98,8 @@ pub enum CopyStep {
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPosition {
     decree: Decree,
-    /// The source's promised ballot. Everything that the source has executed was committed under this ballot or a lower one. `None` if the
-    /// source runs an earlier release, or may have lost its promise.
+    /// The source's promised ballot. Everything that the source has executed was committed under this ballot
+    /// or a lower one. `None` if the source runs an earlier release, or may have lost its promise.
     promised: Option<Ballot>,
     /// The version of a newer build that changed the source's store before a rollback, or 0.
     applied_by: u32,
@@ -108,9 +108,10 @@ pub struct CopyPosition {
 impl CopyPosition {
     /// Decides whether to load, keep or discard a received copy. `waited` is the time since the copy arrived.
     ///
-    /// A replica cannot restart if its state is ahead of its log. So the copy is loaded only when the log entries up to the copy's decree
-    /// are final. An entry is final if it is known to be committed, or if its ballot is at least the source's promised ballot. The second
-    /// rule avoids a deadlock: the set may be unable to commit until this replica has a state.
+    /// A replica cannot restart if its state is ahead of its log. So the copy is loaded only when the log
+    /// entries up to the copy's decree are final. An entry is final if it is known to be committed, or if its
+    /// ballot is at least the source's promised ballot. The second rule avoids a deadlock: the set may be
+    /// unable to commit until this replica has a state.
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised, .. } = self;
@@ -141,8 +142,9 @@ impl<'a> Executor<'a> {
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
-        // After a restart, the state may be ahead of execution. Use the state's decree instead of waiting for execution to catch up.
-        // Waiting could deadlock, because the next commit may need the recipient's vote.
+        // After a restart, the state may be ahead of execution. Use the state's decree instead of waiting for
+        // execution to catch up. Waiting could deadlock, because the next commit may need the recipient's
+        // vote.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
@@ -164,12 +166,13 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient.is_backup() && decree > state.progress.executed() {
-            // The state is ahead of the last executed decree, but the backup stores the members as of that decree. That is correct only if
-            // no membership change lies between the two.
+            // The state is ahead of the last executed decree, but the backup stores the members as of that
+            // decree. That is correct only if no membership change lies between the two.
             //
-            // No change lies there if the log is complete and all committed decrees are executed, because startup executes every committed
-            // change, and no entry ever follows an uncommitted change. A copied state may end exactly at an uncommitted change. That is
-            // harmless, because such an entry has no requests, and the backup omits it.
+            // No change lies there if the log is complete and all committed decrees are executed, because
+            // startup executes every committed change, and no entry ever follows an uncommitted change. A
+            // copied state may end exactly at an uncommitted change. That is harmless, because such an entry
+            // has no requests, and the backup omits it.
             let executed = state.progress.executed();
             let has_whole_log = state.stored.promised.lock().is_some();
             if state.progress.passed() > executed {
@@ -202,8 +205,8 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// Returns the refusal to send if the requesting member is not allowed to copy this replica's state. Returns `None` if the copy is
-    /// allowed [V7-45] [V7-47].
+    /// Returns the refusal to send if the requesting member is not allowed to copy this replica's state.
+    /// Returns `None` if the copy is allowed [V7-45] [V7-47].
     #[must_use]
     pub fn refuse_member(self, request: &Request) -> Option<Answer> {
         let why = match request {
@@ -216,8 +219,8 @@ impl<'a> Executor<'a> {
         Some(Answer::Failed(why.to_owned()))
     }
 
-    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot, framed like the state. Keep-alives may be
-    /// sent between any two writes.
+    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot, framed like the
+    /// state. Keep-alives may be sent between any two writes.
     ///
     /// # Errors
     /// When the connection or the application fails.
@@ -237,7 +240,8 @@ impl<'a> Executor<'a> {
                 })?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
-                // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have closed the connection.
+                // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have
+                // closed the connection.
                 let _ = promised.map(|promised| send_ballot(promised, into));
                 Ok(())
             }
@@ -245,13 +249,15 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Returns whether a state transfer to this replica should continue. It should not once the replica is stopping.
+    /// Returns whether a state transfer to this replica should continue. It should not once the replica is
+    /// stopping.
     #[must_use]
     pub fn wants_state(&self) -> bool {
         self.state.order.lock().has_loop()
     }
 
-    /// Builds the request that asks one of the [sources](crate::ReplicaNode::state_sources) for a copy of its state.
+    /// Builds the request that asks one of the [sources](crate::ReplicaNode::state_sources) for a copy of its
+    /// state.
     #[must_use]
     pub fn state_request(&self, receive_timeout: Duration, watch: &Watch) -> Request {
         Request::copy(Some(self.needed_decree()), receive_timeout, watch.is_spare())
@@ -282,10 +288,11 @@ impl<'a> Executor<'a> {
                 let mut file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
-                // Only a `Replicated` application is guaranteed to read the file once and sequentially, because it cannot seek or open the
-                // file by path.
+                // Only a `Replicated` application is guaranteed to read the file once and sequentially,
+                // because it cannot seek or open the file by path.
                 if let Some(traits) = self.state.service.traits.get() {
-                    // Check the version in the copy itself, because the source may have been chosen before it reported its version [V7-63].
+                    // Check the version in the copy itself, because the source may have been chosen before it
+                    // reported its version [V7-63].
                     if saved_by(&mut file.reader)? > traits.version {
                         return Err(io::Error::other(
                             "it runs a newer build, whose state this member cannot load",
@@ -328,7 +335,8 @@ fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {
     send_state(into, |into| into.write_all(&bytes))
 }
 
-/// Reads the optional ballot that the source sends after the state. The copy is complete even if the ballot is missing.
+/// Reads the optional ballot that the source sends after the state. The copy is complete even if the ballot
+/// is missing.
 fn receive_ballot(stream: &mut dyn Read, watch: &Watch) -> Option<Ballot> {
     let mut bytes = Vec::new();
     watch.receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;

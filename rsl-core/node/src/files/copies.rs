@@ -15,8 +15,8 @@ use super::Files;
 
 /// How long the source keeps a checkpoint after a transfer of it was interrupted.
 const RESUME_WINDOW: Duration = Duration::from_secs(120);
-/// A request to resume a copy carries this marker as the member id of its ballot. The request's ballot number and configuration number
-/// together encode the byte offset.
+/// A request to resume a copy carries this marker as the member id of its ballot. The request's ballot number
+/// and configuration number together encode the byte offset.
 const RESUME_MARKER: &str = "RSLresume";
 
 #[derive(Debug, Default)]
@@ -25,8 +25,8 @@ pub(super) struct Copies {
     turn: Mutex<()>,
     /// The partial copy, and whether its source has answered the last attempt.
     partial: Mutex<Option<(PartialCopy, bool)>>,
-    /// Protects checkpoints from deletion during transfers. Each value holds the number of running transfers, and the deadline for resuming
-    /// an interrupted transfer.
+    /// Protects checkpoints from deletion during transfers. Each value holds the number of running transfers,
+    /// and the deadline for resuming an interrupted transfer.
     lent: Mutex<BTreeMap<Decree, (u32, Duration)>>,
 }
 
@@ -48,8 +48,9 @@ impl Copies {
 }
 
 impl Files {
-    /// Rewrites a checkpoint request so that it resumes the partial copy, if that copy is still useful. Returns the address to fetch from,
-    /// and the checkpoint's size. If `after` is set, the partial copy is useful only if it is newer than that decree. Does no disk I/O.
+    /// Rewrites a checkpoint request so that it resumes the partial copy, if that copy is still useful.
+    /// Returns the address to fetch from, and the checkpoint's size. If `after` is set, the partial copy is
+    /// useful only if it is newer than that decree. Does no disk I/O.
     pub(crate) fn resume(
         &self,
         request: &mut Header,
@@ -80,7 +81,8 @@ impl Files {
         found
     }
 
-    /// Copies a checkpoint from a learn stream. If `from` is given, an interrupted copy is kept so that it can be resumed.
+    /// Copies a checkpoint from a learn stream. If `from` is given, an interrupted copy is kept so that it
+    /// can be resumed.
     pub fn copy_from(
         &self,
         from: Option<SocketAddrV4>,
@@ -127,7 +129,8 @@ impl Files {
         }
     }
 
-    /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which sending continues.
+    /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which
+    /// sending continues.
     pub(super) fn rest_for(&self, request: &Header, file: &dyn DiskFile) -> Option<([u8; 16], u64)> {
         let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
             && Some(request.decree) <= self.current_checkpoint();

@@ -131,7 +131,8 @@ impl Files {
             self.directory.serve_older_logs(&self.index);
         }
         // Only what this run could offer before is offered again. Up to the checkpoint of the start, the logs
-        // may hold votes that were never chosen, and the checkpoints a state that was given up [V7-21] [V7-50].
+        // may hold votes that were never chosen, and the checkpoints a state that was given
+        // up [V7-21] [V7-50].
         let first = self.index.first_served().unwrap_or(current.next());
         let first = first.max(self.loaded.map_or(Decree::ZERO, Decree::next));
         let older = listing.checkpoints.iter().copied().rfind(|&decree| {

@@ -1,4 +1,5 @@
-//! The files of a running replica other than its open log: saves and copies checkpoints, and deletes old files.
+//! The files of a running replica other than its open log: saves and copies checkpoints, and deletes old
+//! files.
 
 mod copies;
 mod damage;
@@ -66,16 +67,18 @@ pub struct Files {
     loaded: Option<Decree>,
     /// An operator's repair was under way at startup, so `loaded` may hold a state that was given up.
     pub(crate) starts_under_repair: bool,
-    /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart would skip them again.
+    /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart
+    /// would skip them again.
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
     /// The list of members that the caller passes at startup. With one, a restart needs no checkpoint.
     pub(crate) given_members: Option<MemberSet>,
-    /// The caller's list of members differs from the list that the directory has recorded for its first configuration [V7-54].
+    /// The caller's list of members differs from the list that the directory has recorded for its first
+    /// configuration [V7-54].
     pub(crate) has_other_list: bool,
-    /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's own directory was empty at
-    /// startup.
+    /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's
+    /// own directory was empty at startup.
     pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
@@ -87,7 +90,8 @@ pub struct Files {
     unreadable: AtomicU64,
     /// The bytes that saves and copies of checkpoints have written since startup.
     written: AtomicU64,
-    /// The newest contents for the identity file, and a lock for writing it, so that older contents never overwrite newer ones.
+    /// The newest contents for the identity file, and a lock for writing it, so that older contents never
+    /// overwrite newer ones.
     identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
 }
 
@@ -102,11 +106,13 @@ pub struct FileSettings {
     pub max_header: u64,
     /// An alert is raised if a checkpoint is larger than this many bytes. 0 disables the alert [PROTO-188].
     pub alert_size: u64,
-    /// An alert is raised when the free disk space would hold fewer than this many checkpoints. 0 disables the alert [PROTO-188].
+    /// An alert is raised when the free disk space would hold fewer than this many checkpoints. 0 disables
+    /// the alert [PROTO-188].
     pub alert_space: u32,
     /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
     pub checkpoint_rate: u64,
-    /// The disk space to keep free, in bytes. If less is free, old files are deleted even if `retention` would keep them.
+    /// The disk space to keep free, in bytes. If less is free, old files are deleted even if `retention`
+    /// would keep them.
     pub reserve: u64,
 }
 
@@ -155,7 +161,8 @@ pub enum Saved {
     },
     /// The application declined to save its state.
     Refused,
-    /// The state could not be written or verified. The implementation has reported the error [HARD-361] [HARD-362].
+    /// The state could not be written or verified. The implementation has reported the
+    /// error [HARD-361] [HARD-362].
     Failed,
 }
 
@@ -167,7 +174,8 @@ pub(crate) struct Draft {
 }
 
 impl Files {
-    /// Creates the `Files` for a member directory that has been read at startup. `checkpoint` is the current checkpoint.
+    /// Creates the `Files` for a member directory that has been read at startup. `checkpoint` is the current
+    /// checkpoint.
     pub fn new(
         directory: Directory,
         index: Arc<LogIndex>,
@@ -208,7 +216,8 @@ impl Files {
         }
     }
 
-    /// Records the duration of a log write. Background disk work uses these durations to decide how long to pause.
+    /// Records the duration of a log write. Background disk work uses these durations to decide how long to
+    /// pause.
     pub(crate) fn note_log_write(&self, took: Duration) {
         self.log_time.add(took);
     }
@@ -218,14 +227,15 @@ impl Files {
         Pacer::new(&self.log_time, &self.timer)
     }
 
-    /// Wraps the stream of a checkpoint copy. The wrapper frees disk space as needed, pauses for log writes, and enforces the rate limit
-    /// for checkpoints.
+    /// Wraps the stream of a checkpoint copy. The wrapper frees disk space as needed, pauses for log writes,
+    /// and enforces the rate limit for checkpoints.
     fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
         let stream = Yielding(self.making_room(stream), Some(self.pacer()));
         RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
     }
 
-    /// Makes `copy` free its disk blocks as they are read. The application must read the copy only once, and sequentially.
+    /// Makes `copy` free its disk blocks as they are read. The application must read the copy only once, and
+    /// sequentially.
     pub(crate) fn read_once(&self, copy: &mut TemporaryCheckpoint<'_>) -> io::Result<()> {
         let file = Arc::new(ReadOnce::new(copy.file(), self.pacer()));
         CheckpointReader::new(file).map(|reader| copy.reader = reader).map_err(io::Error::other)
@@ -283,8 +293,8 @@ impl Files {
         self.directory.file(FileName::Checkpoint(decree))
     }
 
-    /// Persists the number of the highest defunct (superseded) configuration. A failed write is logged and otherwise ignored, because the
-    /// number is only a hint.
+    /// Persists the number of the highest defunct (superseded) configuration. A failed write is logged and
+    /// otherwise ignored, because the number is only a hint.
     pub fn write_defunct(&self, number: u32) {
         if let Err(error) = self.directory.write_defunct(number) {
             tracing::error!(number, %error, "cannot write the defunct configuration number");
@@ -306,18 +316,19 @@ impl Files {
         self.directory.write_record(&record)
     }
 
-    /// Writes or removes the on-disk marker which says that this replica has lost log entries and must fetch them again.
+    /// Writes or removes the on-disk marker which says that this replica has lost log entries and must fetch
+    /// them again.
     pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
         self.directory.keep_return_mark(mark)
     }
 
-    /// Deletes the files that the retention settings do not require. Logs in the index are kept, because the engine removes unneeded logs
-    /// from the index first.
+    /// Deletes the files that the retention settings do not require. Logs in the index are kept, because the
+    /// engine removes unneeded logs from the index first.
     pub fn clean_up(&self) {
         self.find_way_back();
         let needed = if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
-        // Keep the current checkpoint explicitly, because it may not be the newest. After a rollback to an older build, later checkpoints
-        // of the newer build may still exist.
+        // Keep the current checkpoint explicitly, because it may not be the newest. After a rollback to an
+        // older build, later checkpoints of the newer build may still exist.
         let mut kept = self.lent();
         kept.extend(self.current_checkpoint().into_iter().chain(self.way_back_checkpoint()));
         let mut pacer = self.pacer();
@@ -333,7 +344,8 @@ impl Files {
         self.drop_overtaken_copy();
     }
 
-    /// Drops deleted logs from the index, so that members that catch up are offered only existing logs [XFER-4].
+    /// Drops deleted logs from the index, so that members that catch up are offered only existing
+    /// logs [XFER-4].
     fn forget_deleted_logs(&self) {
         let older = self.index.older_files();
         if !older.is_empty()
@@ -433,7 +445,8 @@ impl Files {
         CheckpointWriter::new(&self.directory, new)
     }
 
-    /// Saves a checkpoint with `next_vote` in its header. After a failure the previous checkpoint stays [HARD-575] [HARD-362].
+    /// Saves a checkpoint with `next_vote` in its header. After a failure the previous checkpoint
+    /// stays [HARD-575] [HARD-362].
     pub fn save(
         &self,
         request: &SaveRequest,
@@ -443,7 +456,8 @@ impl Files {
         self.draft(request, next_vote, write).map_or_else(|ended| ended, |draft| self.publish(draft))
     }
 
-    /// Writes a checkpoint without publishing it. `Err` is the result of a save that was refused or has failed.
+    /// Writes a checkpoint without publishing it. `Err` is the result of a save that was refused or has
+    /// failed.
     pub(crate) fn draft(
         &self,
         request: &SaveRequest,
@@ -470,7 +484,8 @@ impl Files {
         }
     }
 
-    /// Runs `check` on an unpublished checkpoint. If the check fails, discards the checkpoint and returns the outcome of the failed save.
+    /// Runs `check` on an unpublished checkpoint. If the check fails, discards the checkpoint and returns the
+    /// outcome of the failed save.
     pub(crate) fn check(
         &self,
         draft: Draft,
@@ -490,7 +505,8 @@ impl Files {
 
     /// Completes a save by publishing the checkpoint under its final name.
     pub(crate) fn publish(&self, draft: Draft) -> Saved {
-        // The checkpoint header has no room for the history's hash, so the identity file holds it. The node retries a failed write.
+        // The checkpoint header has no room for the history's hash, so the identity file holds it. The node
+        // retries a failed write.
         let _ = self.write_identity();
         let info = match draft.file.publish(&self.directory) {
             Ok(info) => info,
@@ -521,8 +537,8 @@ impl Files {
 mod tests {
     use super::*;
 
-    /// A checkpoint above its size limit raises an alert, as does free space for fewer checkpoints than configured. 0
-    /// disables each alert. (`net/tests/bounds.rs` covers large packets.) [PROTO-188].
+    /// A checkpoint above its size limit raises an alert, as does free space for fewer checkpoints than
+    /// configured. 0 disables each alert. (`net/tests/bounds.rs` covers large packets.) [PROTO-188].
     #[test]
     fn checkpoints_raise_alerts() {
         let settings = FileSettings {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The minimum sleep durations: the first for rate limiting, the second for yielding to log writes. Shorter delays are added up until they
-/// reach the minimum.
+/// The minimum sleep durations: the first for rate limiting, the second for yielding to log writes. Shorter
+/// delays are added up until they reach the minimum.
 const SHORTEST_RATE_PAUSE: Duration = Duration::from_millis(5);
 const SHORTEST_YIELD: Duration = Duration::from_millis(1);
-/// The longest time that background work sleeps to yield to log writes. It is limited because a shutdown may have to wait for the sleep to
-/// end.
+/// The longest time that background work sleeps to yield to log writes. It is limited because a shutdown may
+/// have to wait for the sleep to end.
 const LONGEST_YIELD: Duration = Duration::from_millis(100);
 
 /// A clock for pacing and for metrics. No decision depends on it.
@@ -55,8 +55,9 @@ impl LogTime {
     }
 }
 
-/// Throttles one background task in favour of log writes. The task pauses for as much time as the log spent writing while the task ran. The
-/// task therefore runs at full speed while the log is idle, and slows to no less than half speed as the log gets busier or slower.
+/// Throttles one background task in favour of log writes. The task pauses for as much time as the log spent
+/// writing while the task ran. The task therefore runs at full speed while the log is idle, and slows to no
+/// less than half speed as the log gets busier or slower.
 #[derive(Debug)]
 pub struct Pacer {
     log: Arc<LogTime>,
@@ -70,7 +71,8 @@ impl Pacer {
         Pacer { resumed: (timer.elapsed(), log.sum()), log: Arc::clone(log), timer: Arc::clone(timer) }
     }
 
-    /// Sleeps if necessary to give log writes priority. A background task calls this between two steps of its work.
+    /// Sleeps if necessary to give log writes priority. A background task calls this between two steps of its
+    /// work.
     pub(super) fn pause(&mut self) {
         let writing = self.log.sum().saturating_sub(self.resumed.1);
         if writing >= SHORTEST_YIELD {
@@ -193,8 +195,8 @@ mod tests {
         );
     }
 
-    /// 300 KB at 1 MB/s take 0.3 s in both directions, also after a pause. Without a rate there is no wait. All bytes
-    /// arrive.
+    /// 300 KB at 1 MB/s take 0.3 s in both directions, also after a pause. Without a rate there is no wait.
+    /// All bytes arrive.
     #[test]
     fn streams_keep_their_rate() {
         let bytes = vec![7; 300_000];
@@ -207,7 +209,8 @@ mod tests {
         let mut read = Vec::new();
         RateLimited::new(&bytes[..], rate, &timer).read_to_end(&mut read).unwrap();
         assert_eq!(read, bytes);
-        // The first part after the pause is not delayed, and each stream may end while it still owes a short pause.
+        // The first part after the pause is not delayed, and each stream may end while it still owes a short
+        // pause.
         assert!(timer.elapsed() >= Duration::from_millis(790) - 2 * SHORTEST_RATE_PAUSE);
         let mut writer = RateLimited::new(Vec::new(), 0, &timer);
         writer.write_all(&bytes).unwrap();

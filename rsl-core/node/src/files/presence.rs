@@ -1,4 +1,5 @@
-//! Checks that the files of a running replica still exist, because writes to a deleted open file would succeed unnoticed [HARD-399].
+//! Checks that the files of a running replica still exist, because writes to a deleted open file would
+//! succeed unnoticed [HARD-399].
 
 use std::io;
 
@@ -22,8 +23,8 @@ pub struct DirectoryCheck {
     pub(crate) free_space: Option<u64>,
 }
 
-/// Caches the result of a check: the log files in `logs` cover all decrees from checkpoint `from` to decree `to`. If `from` is `None`, they
-/// start at the beginning of the log.
+/// Caches the result of a check: the log files in `logs` cover all decrees from checkpoint `from` to decree
+/// `to`. If `from` is `None`, they start at the beginning of the log.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     from: Option<Decree>,
@@ -31,7 +32,8 @@ pub(super) struct Chain {
     logs: Vec<Decree>,
 }
 
-/// Checks the directory, and records the application's progress there. It waits for the disk, so the loop must not call it.
+/// Checks the directory, and records the application's progress there. It waits for the disk, so the loop
+/// must not call it.
 pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> {
     state.service.execution_record.write_progress(&state.progress);
     files.review_damage();
@@ -49,8 +51,8 @@ pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> 
 }
 
 impl Files {
-    /// The needed files (the checkpoint and the later logs) that were deleted or truncated, and that no other file replaces.
-    /// The newest file comes last.
+    /// The needed files (the checkpoint and the later logs) that were deleted or truncated, and that no other
+    /// file replaces. The newest file comes last.
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
         let logs = self.index().files();
         let next = checkpoint.map_or(Decree::ZERO, Decree::next);
@@ -62,13 +64,15 @@ impl Files {
         let lost: Vec<FileName> = files.filter(is_lost).map(|(name, _)| name).collect();
         let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that checkpoint becomes current.
+        // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that
+        // checkpoint becomes current.
         let is_replaced =
             listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
         if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }
 
-    /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older checkpoint or from the beginning.
+    /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older
+    /// checkpoint or from the beginning.
     fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
         let from = listing.checkpoints.iter().copied().rfind(|older| *older < decree);
         let mut chain = self.chain.lock();

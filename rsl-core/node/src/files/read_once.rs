@@ -1,7 +1,8 @@
 //! A file that holds a copied state, and that the application reads once from start to end.
 //!
-//! The file's disk blocks are freed as they are read. The copy and the loaded state together therefore need no more space than either one
-//! alone. This also avoids deleting a large file at the end, which can block every log on the disk for a third of a second.
+//! The file's disk blocks are freed as they are read. The copy and the loaded state together therefore need
+//! no more space than either one alone. This also avoids deleting a large file at the end, which can block
+//! every log on the disk for a third of a second.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ const RELEASE_BYTES: u64 = 512 << 10;
 
 pub(super) struct ReadOnce {
     file: Arc<dyn DiskFile>,
-    /// The file offset up to which disk blocks have been freed, and the `Pacer` that throttles the freeing of further blocks.
+    /// The file offset up to which disk blocks have been freed, and the `Pacer` that throttles the freeing of
+    /// further blocks.
     released: Mutex<(u64, Pacer)>,
 }
 

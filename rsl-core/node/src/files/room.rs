@@ -1,4 +1,5 @@
-//! Keeps disk space free for the log: deletes old checkpoints and logs before a write fails for lack of space.
+//! Keeps disk space free for the log: deletes old checkpoints and logs before a write fails for lack of
+//! space.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
@@ -8,14 +9,15 @@ use super::Files;
 /// While a checkpoint is written, the free disk space is checked at intervals of this many bytes.
 const SPACE_CHECK_BYTES: usize = 1 << 20;
 
-/// The free space that a replica keeps with log files of this size. A checkpoint is written in whole blocks, so the reserve has to hold
-/// one block and what the log appends meanwhile.
+/// The free space that a replica keeps with log files of this size. A checkpoint is written in whole blocks,
+/// so the reserve has to hold one block and what the log appends meanwhile.
 pub fn reserve_for(max_log_len: u64) -> u64 {
     (2 * max_log_len).clamp(8 << 20, 64 << 20)
 }
 
 impl Files {
-    /// Deletes old files until `bytes` are free in addition to the reserve. Returns false if that is impossible.
+    /// Deletes old files until `bytes` are free in addition to the reserve. Returns false if that is
+    /// impossible.
     pub fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
         let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
@@ -37,8 +39,8 @@ impl Files {
             }
     }
 
-    /// Wraps a checkpoint stream so that disk space is freed as needed while the data is written. The size of the checkpoint is not known
-    /// in advance.
+    /// Wraps a checkpoint stream so that disk space is freed as needed while the data is written. The size of
+    /// the checkpoint is not known in advance.
     pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
         MakingRoom { stream, files: self, unchecked: SPACE_CHECK_BYTES }
     }
@@ -56,8 +58,8 @@ impl<T> MakingRoom<'_, T> {
         self.unchecked += bytes;
         if self.unchecked >= SPACE_CHECK_BYTES {
             self.unchecked = 0;
-            // Continue even if no space can be freed. A checkpoint may use the reserved space, because completing it makes older files
-            // deletable.
+            // Continue even if no space can be freed. A checkpoint may use the reserved space, because
+            // completing it makes older files deletable.
             while !self.files.make_room(bytes as u64) && self.files.delete_withdrawn_checkpoint() {}
         }
     }

@@ -1,4 +1,5 @@
-//! Periodically rereads all files of a running replica, so that damage is found while other members can still repair it.
+//! Periodically rereads all files of a running replica, so that damage is found while other members can still
+//! repair it.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -60,8 +61,9 @@ impl Write for SlowSink<'_> {
 }
 
 impl Files {
-    /// Opens a file and evicts it from the page cache, so that reads come from the device. Returns `None` if the file cannot be opened.
-    /// That does not count as damage, because the process may only have run out of file descriptors.
+    /// Opens a file and evicts it from the page cache, so that reads come from the device. Returns `None` if
+    /// the file cannot be opened. That does not count as damage, because the process may only have run out of
+    /// file descriptors.
     fn open_from_device(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
         let path = self.directory().file(name);
         let report = |error: &io::Error| {
@@ -74,11 +76,12 @@ impl Files {
         Some(file)
     }
 
-    /// Reads all files, and returns whether any is damaged. The caller must then tell the engine, which starts a new log and takes a
-    /// checkpoint, so that a restart needs no damaged file.
+    /// Reads all files, and returns whether any is damaged. The caller must then tell the engine, which
+    /// starts a new log and takes a checkpoint, so that a restart needs no damaged file.
     #[must_use]
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
-        // The previous check may still be running, because reading very large files can take longer than a day.
+        // The previous check may still be running, because reading very large files can take longer than a
+        // day.
         let Some(_reading) = self.scrubbing.try_lock() else { return false };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         let logs = self.index().older_files().into_iter().chain(self.index().files());

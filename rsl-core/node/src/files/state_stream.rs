@@ -1,6 +1,6 @@
-//! The stream that carries a state to another member or to a backup. The size of the state is unknown in advance, so it is sent in chunks.
-//! Each chunk consists of a four-byte length, the data, and the checksum of all data so far. An empty chunk ends the stream. Keep-alives
-//! may appear between the chunks.
+//! The stream that carries a state to another member or to a backup. The size of the state is unknown in
+//! advance, so it is sent in chunks. Each chunk consists of a four-byte length, the data, and the checksum of
+//! all data so far. An empty chunk ends the stream. Keep-alives may appear between the chunks.
 
 use std::io::{self, BufWriter, Read, Write};
 
@@ -13,7 +13,8 @@ use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE};
 /// The maximum length of one chunk of the stream, in bytes.
 const MAX_PIECE_LEN: usize = 256 << 10;
 
-/// Sends the bytes that the closure `state` writes, split into chunks. Each chunk is passed to `into` in a single write.
+/// Sends the bytes that the closure `state` writes, split into chunks. Each chunk is passed to `into` in a
+/// single write.
 pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,

@@ -1,4 +1,5 @@
-//! The progress of one attempt to copy a state. The receiving thread updates it, and the thread that runs `Attempts` reads it.
+//! The progress of one attempt to copy a state. The receiving thread updates it, and the thread that runs
+//! `Attempts` reads it.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -24,14 +25,14 @@ impl Watch {
         Watch { is_spare, ..Watch::default() }
     }
 
-    /// Returns true if this attempt is only a fallback, because another source is already preparing a copy. A source does not have to pause
-    /// the set in order to serve a fallback request.
+    /// Returns true if this attempt is only a fallback, because another source is already preparing a copy. A
+    /// source does not have to pause the set in order to serve a fallback request.
     pub const fn is_spare(&self) -> bool {
         self.is_spare
     }
 
-    /// Wraps `stream` in a reader that counts the received bytes, and fails once the attempt has ended. `stream` must have a short read
-    /// timeout.
+    /// Wraps `stream` in a reader that counts the received bytes, and fails once the attempt has ended.
+    /// `stream` must have a short read timeout.
     pub fn reader<'a>(&'a self, stream: impl Read + 'a) -> impl Read + 'a {
         Watched(stream, self)
     }

@@ -1,5 +1,5 @@
-//! Keeps the files needed to roll back an upgrade of the service: the last checkpoint that the earlier build can load,
-//! and the logs [V7-63].
+//! Keeps the files needed to roll back an upgrade of the service: the last checkpoint that the earlier build
+//! can load, and the logs [V7-63].
 
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
@@ -19,15 +19,16 @@ pub(super) struct WayBack {
 }
 
 impl Files {
-    /// Keeps the files that a rollback to this version of the service needs. With `None`, old files are deleted as usual.
+    /// Keeps the files that a rollback to this version of the service needs. With `None`, old files are
+    /// deleted as usual.
     pub(crate) fn keep_way_back(&self, version: Option<u32>) {
         let known = &mut *self.way_back.lock();
         let checkpoint = known.and_then(|known| known.checkpoint);
         *known = version.map(|version| WayBack { version, checkpoint });
     }
 
-    /// Searches for the newest checkpoint that the older build of the service could load after a rollback. Called when files were added or
-    /// deleted. Blocks on disk I/O.
+    /// Searches for the newest checkpoint that the older build of the service could load after a rollback.
+    /// Called when files were added or deleted. Blocks on disk I/O.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };
         let disk = &**self.directory.disk();
@@ -39,7 +40,8 @@ impl Files {
         };
         for &decree in listing.checkpoints.iter().rev() {
             let is_known = self.way_back_checkpoint() == Some(decree);
-            // Do not reread the current rollback checkpoint. Otherwise a read error would make it eligible for deletion.
+            // Do not reread the current rollback checkpoint. Otherwise a read error would make it eligible
+            // for deletion.
             if is_known || is_of_newer_build(decree) == Some(false) {
                 let size = listing.size(FileName::Checkpoint(decree));
                 return self.set_way_back(Some(CheckpointInfo { decree, size }));
@@ -48,8 +50,8 @@ impl Files {
         self.set_way_back(None);
     }
 
-    /// Stops offering the rollback files (the checkpoint and logs kept for an older build) if they were deleted. Otherwise a peer would
-    /// keep requesting them instead of the newest checkpoint.
+    /// Stops offering the rollback files (the checkpoint and logs kept for an older build) if they were
+    /// deleted. Otherwise a peer would keep requesting them instead of the newest checkpoint.
     pub(super) fn check_way_back(&self) {
         if self.offered().is_none() {
             return;
@@ -61,8 +63,9 @@ impl Files {
         }
     }
 
-    /// Deletes one checkpoint that was saved during an upgrade and skipped at startup. Returns false if there is none. The newest skipped
-    /// checkpoint stays, because the newer build may return, and its header may be the only record of a promise.
+    /// Deletes one checkpoint that was saved during an upgrade and skipped at startup. Returns false if there
+    /// is none. The newest skipped checkpoint stays, because the newer build may return, and its header may
+    /// be the only record of a promise.
     pub(super) fn delete_withdrawn_checkpoint(&self) -> bool {
         let Some((_newest, older)) = self.skipped.split_last() else { return false };
         let disk = &**self.directory.disk();
@@ -88,8 +91,9 @@ impl Files {
         Some((*self.way_back.lock())?.checkpoint?.decree)
     }
 
-    /// Returns the rollback checkpoint and its logs, which this replica offers to other members instead of the newest checkpoint. Returns
-    /// `None` if one of these files is damaged, or the logs do not reach back to the checkpoint.
+    /// Returns the rollback checkpoint and its logs, which this replica offers to other members instead of
+    /// the newest checkpoint. Returns `None` if one of these files is damaged, or the logs do not reach back
+    /// to the checkpoint.
     pub(crate) fn offered(&self) -> Option<LogRange> {
         let CheckpointInfo { decree, size } =
             (*self.way_back.lock())?.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 });
@@ -97,7 +101,8 @@ impl Files {
             return None;
         }
         let first = self.index.first_served().filter(|first| *first <= decree.next())?;
-        // Offer only the entries after the checkpoint, because older logs may hold entries that were never committed.
+        // Offer only the entries after the checkpoint, because older logs may hold entries that were never
+        // committed.
         let min_decree_in_log = if decree == Decree::ZERO { first } else { decree.next() };
         Some(LogRange { min_decree_in_log, checkpointed_decree: decree, checkpoint_size: size })
     }

@@ -68,7 +68,8 @@ impl AnyNode {
         }
     }
 
-    /// Runs instead of `turn` while the loop is paused. Only a legacy node still answers status queries then [PROTO-171].
+    /// Runs instead of `turn` while the loop is paused. Only a legacy node still answers status queries
+    /// then [PROTO-171].
     pub fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let AnyNode::Legacy(node) = self {
             node.paused_turn(now, actions);

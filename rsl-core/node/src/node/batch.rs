@@ -1,5 +1,5 @@
-//! Collects the log records and metadata files that one iteration of the event loop writes, and defines the order in which they reach the
-//! disk.
+//! Collects the log records and metadata files that one iteration of the event loop writes, and defines the
+//! order in which they reach the disk.
 
 use std::time::Duration;
 
@@ -10,19 +10,22 @@ use crate::node::MetadataWrite;
 use crate::storage::{LogWriteError, LogWriter};
 use crate::types::{Decree, Instant};
 
-/// The log records that one iteration of the event loop must make durable. They are written in order and synced once.
+/// The log records that one iteration of the event loop must make durable. They are written in order and
+/// synced once.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Updates to the metadata files in the member directory. They are written before the log records.
     pub metadata_writes: Vec<MetadataWrite>,
-    /// The log records to append. A record that starts a new log file is paired with the decree after which that file is named [STOR-23].
+    /// The log records to append. A record that starts a new log file is paired with the decree after which
+    /// that file is named [STOR-23].
     pub records: Vec<(Record, Option<Decree>)>,
     /// The sequence number of the last record.
     pub through: Option<AppendSeq>,
-    /// The new contents of the progress file, which stores a lower bound on how far the log reaches. That file is written after the log
-    /// records.
+    /// The new contents of the progress file, which stores a lower bound on how far the log reaches. That
+    /// file is written after the log records.
     pub progress: Option<Progress>,
-    /// The number of the latest configuration that is known to have been replaced. It is written to disk after the log records.
+    /// The number of the latest configuration that is known to have been replaced. It is written to disk
+    /// after the log records.
     pub(crate) defunct: Option<u32>,
     /// A request to save the initial list of members when a new set is bootstrapped.
     pub(crate) members: Option<Box<SaveRequest>>,
@@ -60,15 +63,16 @@ pub struct Written {
     pub(crate) took: Duration,
     /// The bootstrap's request to persist the initial members, and whether that write succeeded.
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
-    /// The log is committed and durable at least up to this decree. Set only if the batches updated the progress file.
+    /// The log is committed and durable at least up to this decree. Set only if the batches updated the
+    /// progress file.
     pub(crate) held: Option<Decree>,
     /// The number of metadata writes.
     pub(crate) metadata_writes: usize,
 }
 
 impl Appended {
-    /// Writes the metadata of the batches, and appends their records to the log. If a batch holds the initial list of members, saves that
-    /// list too.
+    /// Writes the metadata of the batches, and appends their records to the log. If a batch holds the initial
+    /// list of members, saves that list too.
     ///
     /// # Errors
     /// When the log has failed.
@@ -100,22 +104,24 @@ impl Appended {
         self.written.through
     }
 
-    /// Writes the files that may only be written after the batch is durable in the log. `took` is the duration of the log write.
+    /// Writes the files that may only be written after the batch is durable in the log. `took` is the
+    /// duration of the log write.
     pub fn finish(self, files: &Files, took: Duration) -> Written {
         files.note_log_write(took);
         if let Some(number) = self.defunct {
             files.write_defunct(number);
         }
         if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
-            // The error can be ignored: the older progress file stays valid, and a failing disk also fails the log writes.
+            // The error can be ignored: the older progress file stays valid, and a failing disk also fails
+            // the log writes.
             tracing::debug!(%error, "cannot write the progress file");
         }
         Written { took, held: self.progress.map(|progress| progress.chosen), ..self.written }
     }
 }
 
-/// Frees disk space for the log. It checks the free space once a second, and whenever the bytes appended since the last check reach a
-/// quarter of the reserved space.
+/// Frees disk space for the log. It checks the free space once a second, and whenever the bytes appended
+/// since the last check reach a quarter of the reserved space.
 #[derive(Debug, Default)]
 pub struct SpaceCheck {
     looked_at: Instant,
@@ -123,8 +129,8 @@ pub struct SpaceCheck {
 }
 
 impl SpaceCheck {
-    /// Frees disk space, if a check is due, before `bytes` more bytes are appended to the log. Returns `Event::DiskFull` for the engine if
-    /// it cannot free enough.
+    /// Frees disk space, if a check is due, before `bytes` more bytes are appended to the log. Returns
+    /// `Event::DiskFull` for the engine if it cannot free enough.
     pub fn before_append(&mut self, files: &Files, now: Instant, bytes: u64) -> Option<Event> {
         self.appended += bytes;
         if now.since(self.looked_at) < Duration::from_secs(1) && self.appended < files.settings.reserve / 4 {

@@ -16,7 +16,8 @@ use crate::types::{Instant, MemberSet};
 #[derive(Clone, Copy)]
 pub(crate) struct Turn<'a> {
     pub(crate) now: Instant,
-    /// True if this iteration of the event loop also does the periodic work, which is due about once a second.
+    /// True if this iteration of the event loop also does the periodic work, which is due about once a
+    /// second.
     pub(crate) is_periodic: bool,
     pub(crate) environment: &'a dyn Environment,
 }

@@ -1,7 +1,8 @@
-//! The input and output that every consensus core needs: requests, finished writes, and the state that other threads read.
+//! The input and output that every consensus core needs: requests, finished writes, and the state that other
+//! threads read.
 //!
-//! The regular node and the legacy node share this dispatcher. It never calls the core. The handling of the core's effects is in
-//! `effects.rs`.
+//! The regular node and the legacy node share this dispatcher. It never calls the core. The handling of the
+//! core's effects is in `effects.rs`.
 
 use std::sync::Arc;
 
@@ -37,12 +38,13 @@ pub(super) struct Dispatcher {
     pub(super) batch_delay: BatchDelay,
     /// The first decree that other members can fetch from the logs, as last reported to the engine.
     serves_from: Option<Decree>,
-    /// A buffer for the output of the consensus core. It is empty between iterations of the event loop, and is kept to reuse its memory.
+    /// A buffer for the output of the consensus core. It is empty between iterations of the event loop, and
+    /// is kept to reuse its memory.
     pub(super) output: Output,
     /// The primary, as last reported to the driver. `None` before the first report.
     pub(super) primary: Option<MemberId>,
-    /// True while the initial members are being persisted. No messages are read meanwhile: the engine would reject incoming log entries,
-    /// and the replica would then have to copy a checkpoint.
+    /// True while the initial members are being persisted. No messages are read meanwhile: the engine would
+    /// reject incoming log entries, and the replica would then have to copy a checkpoint.
     pub(super) is_persisting: bool,
 }
 
@@ -71,7 +73,8 @@ impl Dispatcher {
         }
     }
 
-    /// Releases the messages that have waited for these batches. Returns whether more of the log has become durable.
+    /// Releases the messages that have waited for these batches. Returns whether more of the log has become
+    /// durable.
     pub(super) fn written(
         &mut self,
         written: Written,
@@ -101,8 +104,8 @@ impl Dispatcher {
         true
     }
 
-    /// Tells the engine the first decree that other members can still fetch from the logs. That decree changes when old logs are deleted in
-    /// the background [XFER-54].
+    /// Tells the engine the first decree that other members can still fetch from the logs. That decree
+    /// changes when old logs are deleted in the background [XFER-54].
     pub(super) fn note_served_logs(&mut self, events: &mut Vec<Event>) {
         let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
         if std::mem::replace(&mut self.serves_from, first) != first {
@@ -128,8 +131,8 @@ impl Dispatcher {
         }
     }
 
-    /// Publishes the result of an event loop iteration to other threads. If a lease has ended, the threads see that before any message from
-    /// this iteration is sent.
+    /// Publishes the result of an event loop iteration to other threads. If a lease has ended, the threads
+    /// see that before any message from this iteration is sent.
     pub(super) fn publish(
         &mut self,
         now: Instant,
@@ -142,8 +145,8 @@ impl Dispatcher {
         let role = core.role;
         let lease = self.output.lease.take();
         if lease.is_some() {
-            // Publish the committed decree before the lease, so that a reader that sees the lease also sees all decrees
-            // committed before the lease began.
+            // Publish the committed decree before the lease, so that a reader that sees the lease also sees
+            // all decrees committed before the lease began.
             progress.set_passed(core.passed);
         }
         progress.set_lease(lease);
@@ -155,16 +158,16 @@ impl Dispatcher {
             tracing::info!(?role, "role");
             let own = self.own;
             if was_primary && core.promised.member == own && self.primary == Some(own) {
-                // Clear the reported primary. This replica has stepped down by itself, so there is no log entry from a new primary that
-                // would update the value [PROTO-126].
+                // Clear the reported primary. This replica has stepped down by itself, so there is no log
+                // entry from a new primary that would update the value [PROTO-126].
                 self.hint_primary(MemberId::EMPTY, actions);
             }
             actions.push(Action::Observe(Observation::Role(role)));
         }
     }
 
-    /// Publishes the values that are needed to send or receive a copy of the state. `promised` is `None` while the
-    /// member may have lost promises.
+    /// Publishes the values that are needed to send or receive a copy of the state. `promised` is `None`
+    /// while the member may have lost promises.
     pub(super) fn publish_for_copies(&self, promised: Option<Ballot>, status: impl FnOnce() -> Status) {
         if self.state.offers_state() {
             *self.state.stored.promised.lock() = promised;
@@ -174,8 +177,9 @@ impl Dispatcher {
         }
     }
 
-    /// Answers the core's `AcceptMessage` queries with yes, without calling the application, so that acknowledgements wait only for the log
-    /// write. Returns the answers as events, or `None` if there was no query.
+    /// Answers the core's `AcceptMessage` queries with yes, without calling the application, so that
+    /// acknowledgements wait only for the log write. Returns the answers as events, or `None` if there was no
+    /// query.
     pub(super) fn accept_messages(&mut self) -> Option<Vec<Event>> {
         let mut answers = Vec::new();
         self.output.effects.retain(|effect| {
@@ -188,8 +192,8 @@ impl Dispatcher {
         (!answers.is_empty()).then_some(answers)
     }
 
-    /// Aborts the requests that the core has accepted, and drops the core's other effects. Called after the core has run for the last
-    /// time [PROTO-168].
+    /// Aborts the requests that the core has accepted, and drops the core's other effects. Called after the
+    /// core has run for the last time [PROTO-168].
     pub(super) fn end(&mut self, actions: &mut Vec<Action>) {
         let applies = self.output.effects.drain(..).filter_map(|effect| match effect {
             Effect::Apply(apply) => Some(apply),
@@ -225,7 +229,8 @@ pub(super) fn log_failed(error: &LogWriteError) -> Action {
     Action::Stop(StopReason::LogFailed(error.to_string()))
 }
 
-/// Returns the core's final events: the pending commands, followed by `Stop`. The commands are kept because their callers need a reply.
+/// Returns the core's final events: the pending commands, followed by `Stop`. The commands are kept because
+/// their callers need a reply.
 pub(super) fn last_events(mut events: Vec<Event>, reason: &StopReason) -> Vec<Event> {
     events.retain(|event| matches!(event, Event::Command(_)));
     events.push(Event::Command(Command::Stop(reason.clone())));

@@ -1,11 +1,12 @@
 //! Turns the effects of the engine into actions, in the order that the contract of [`Effect`] requires:
 //!
-//! 1. Send the messages that depend on no durable log record. A new entry is thus sent before the local write starts [DEC-11].
+//! 1. Send the messages that depend on no durable log record. A new entry is thus sent before the local write
+//!    starts [DEC-11].
 //! 2. Pass the committed decrees to the application, and then the queries that must follow those decrees.
 //! 3. Write all log records of this loop iteration, with a single sync.
 //!
-//! The other messages wait in the outbox until that write has finished. All messages wait until the [metadata](DirectoryMetadata) is
-//! durable.
+//! The other messages wait in the outbox until that write has finished. All messages wait until the
+//! [metadata](DirectoryMetadata) is durable.
 
 use std::mem;
 
@@ -20,8 +21,8 @@ use crate::types::{Decree, Instant, MemberId};
 #[derive(Default)]
 pub(super) struct DeferredEffects {
     applies: Vec<Apply>,
-    /// The `Resolve` and `CanBecomePrimary` actions. They are deferred, because the application must first be notified of a bootstrap or a
-    /// demotion.
+    /// The `Resolve` and `CanBecomePrimary` actions. They are deferred, because the application must first be
+    /// notified of a bootstrap or a demotion.
     later: Vec<Action>,
     batch: Batch,
     /// The lowest decree of a vote in the batch.
@@ -31,7 +32,8 @@ pub(super) struct DeferredEffects {
 }
 
 impl Dispatcher {
-    /// Appends the actions that were deferred. The node calls this after it has flushed its outgoing messages.
+    /// Appends the actions that were deferred. The node calls this after it has flushed its outgoing
+    /// messages.
     pub(super) fn order_rest(
         &mut self,
         now: Instant,
@@ -64,8 +66,8 @@ impl Dispatcher {
         metadata.hold(actions);
     }
 
-    /// Turns an effect into an action, or adds it to `deferred`. `role` and `status` describe the consensus core after it
-    /// has produced the effect.
+    /// Turns an effect into an action, or adds it to `deferred`. `role` and `status` describe the consensus
+    /// core after it has produced the effect.
     pub(super) fn order_effect(
         &mut self,
         now: Instant,
@@ -84,13 +86,14 @@ impl Dispatcher {
             Effect::Append { seq, record, new_log } => {
                 match &record {
                     Record::Vote(vote) => {
-                        // Track the lowest decree, because in protocol version 7 a vote may replace earlier entries.
+                        // Track the lowest decree, because in protocol version 7 a vote may replace earlier
+                        // entries.
                         let decree = vote.decree();
                         let owner = vote.ballot().member;
                         deferred.first_vote =
                             Some(deferred.first_vote.map_or(decree, |first| first.min(decree)));
-                        // If this replica has just stepped down, do not report it as primary, even if it still logs an entry with its own
-                        // ballot.
+                        // If this replica has just stepped down, do not report it as primary, even if it
+                        // still logs an entry with its own ballot.
                         let leads = owner != self.own || role == Role::Primary;
                         self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
                     }
@@ -104,7 +107,8 @@ impl Dispatcher {
             Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
             Effect::Peers(configuration) => {
                 actions.push(Action::Peers(configuration));
-                // Report the primary again, because the owner of the newest ballot may have joined or left the set [PROTO-126].
+                // Report the primary again, because the owner of the newest ballot may have joined or left
+                // the set [PROTO-126].
                 self.primary = None;
                 self.hint_primary(status().current_primary.unwrap_or(MemberId::EMPTY), actions);
                 deferred.later.push(Action::Resolve);
@@ -139,8 +143,9 @@ impl Dispatcher {
                 self.state.history.lock().trim(first, &self.limits);
                 deferred.clean_up = true;
             }
-            // The write must follow the log write `after`. That order holds without a check, because batches are written in order, and each
-            // batch writes its log records before the number of the defunct configuration.
+            // The write must follow the log write `after`. That order holds without a check, because batches
+            // are written in order, and each batch writes its log records before the number of the defunct
+            // configuration.
             Effect::PersistDefunct { through, after: _ } => deferred.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
                 self.batch_delay.voted(now, took, &self.state.request_queue);

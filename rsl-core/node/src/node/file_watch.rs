@@ -16,7 +16,8 @@ use crate::types::{Decree, Instant, RareBranch};
 const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 /// The interval between checks while the replica may be waiting for `rsl vouch`.
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
-/// A check of the files can also persist the application's progress. This is the minimum interval between such checks.
+/// A check of the files can also persist the application's progress. This is the minimum interval between
+/// such checks.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -29,8 +30,8 @@ pub(super) struct FileWatch {
     /// The missing files that the replica needs to restart.
     lost: Vec<FileName>,
     is_gone: bool,
-    /// `Some` while the replica waits for a new checkpoint to replace the lost files. Holds the checkpoint that was current when the repair
-    /// began.
+    /// `Some` while the replica waits for a new checkpoint to replace the lost files. Holds the checkpoint
+    /// that was current when the repair began.
     repairs_after: Option<Option<Decree>>,
     has_repaired: bool,
     /// The engine was last told to offer something in place of a damaged file.
@@ -93,7 +94,8 @@ impl FileWatch {
         }
     }
 
-    /// Handles an operator's `rsl vouch`. The command's marker is removed as soon as the member's log is complete.
+    /// Handles an operator's `rsl vouch`. The command's marker is removed as soon as the member's log is
+    /// complete.
     pub(super) fn take_vouch(cx: &mut Context) {
         if !std::mem::replace(&mut cx.metadata.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
@@ -104,7 +106,8 @@ impl FileWatch {
         cx.wants_links = true;
     }
 
-    /// Handles the result of a check of the files. Returns whether the metadata files have to be written again.
+    /// Handles the result of a check of the files. Returns whether the metadata files have to be written
+    /// again.
     pub(super) fn take_check(
         &mut self,
         cx: &mut Context,
@@ -127,7 +130,8 @@ impl FileWatch {
                 return false;
             }
             Ok(Whereabouts::Moved) => cx.reports.tell_moved(now, &path),
-            // The replica keeps running: after a restart it would find an empty directory, and the state in memory may be the last copy.
+            // The replica keeps running: after a restart it would find an empty directory, and the state in
+            // memory may be the last copy.
             Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.is_gone, true) => {
                 cx.events.push(Event::Differs)
             }
@@ -166,12 +170,13 @@ impl FileWatch {
         self.has_substitute = substitute.is_some();
     }
 
-    /// Starts to replace the lost files if necessary, and returns whether it did. A loss of the newest log always starts a repair. A loss
-    /// of checkpoints or older logs does so only once between restarts, because the service itself may be moving those files away.
+    /// Starts to replace the lost files if necessary, and returns whether it did. A loss of the newest log
+    /// always starts a repair. A loss of checkpoints or older logs does so only once between restarts,
+    /// because the service itself may be moving those files away.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
-        // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs a checkpoint that reaches
-        // that number.
+        // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs
+        // a checkpoint that reaches that number.
         let newest = cx.files.index().files().last().map(|log| log.name);
         let is_news = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =

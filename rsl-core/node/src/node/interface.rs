@@ -17,8 +17,8 @@ use crate::wire::{Announcement, Message};
 /// Something that has happened outside the node.
 #[derive(Debug)]
 pub enum NodeEvent {
-    /// A message has arrived at the packet port, possibly followed by the sender's `Announcement`. The message is passed to the engine
-    /// unless it comes from another set.
+    /// A message has arrived at the packet port, possibly followed by the sender's `Announcement`. The
+    /// message is passed to the engine unless it comes from another set.
     Packet(Origin, Message, Option<Box<Announcement>>),
     /// An event to pass to the engine.
     Engine(Event),
@@ -28,8 +28,8 @@ pub enum NodeEvent {
     IdentityStored(io::Result<()>),
     /// The result of [`Action::CheckDirectory`]. `None` if the driver could not run the check.
     DirectoryChecked(Option<Box<DirectoryCheck>>),
-    /// This connection has ended, and will deliver no more packets. The driver sends this event for every packet connection, after its last
-    /// packet.
+    /// This connection has ended, and will deliver no more packets. The driver sends this event for every
+    /// packet connection, after its last packet.
     ConnectionEnded(ConnectionId),
     /// The connection to this member has closed. The packets that were queued on it are dropped.
     Reset(MemberId),
@@ -51,20 +51,24 @@ pub trait Environment {
     /// The connections to the peers of the last [`Action::Peers`].
     fn links(&self) -> Vec<PeerLink>;
 
-    /// Returns whether any connected peer looks like a legacy member, because none of its replies carried an `Announcement`.
+    /// Returns whether any connected peer looks like a legacy member, because none of its replies carried an
+    /// `Announcement`.
     fn has_legacy_peers(&self) -> bool;
 }
 
-/// One thing that the driver has to do. The driver performs the actions in order, before it calls the node again. The process may die
-/// between any two actions.
+/// One thing that the driver has to do. The driver performs the actions in order, before it calls the node
+/// again. The process may die between any two actions.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each message")]
 pub enum Action {
-    /// Call [`check_directory`](crate::files::check_directory) in the background, and answer with [`NodeEvent::DirectoryChecked`].
+    /// Call [`check_directory`](crate::files::check_directory) in the background, and answer with
+    /// [`NodeEvent::DirectoryChecked`].
     CheckDirectory,
-    /// Call [`Files::write_identity`](crate::files::Files::write_identity) off the loop, and answer with [`NodeEvent::IdentityStored`].
+    /// Call [`Files::write_identity`](crate::files::Files::write_identity) off the loop, and answer with
+    /// [`NodeEvent::IdentityStored`].
     StoreIdentity,
-    /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
+    /// Attach this announcement to all further messages that can carry one, and begin new connections with
+    /// this greeting.
     Announce(Box<(Announcement, Message)>),
     /// Replace the list of peers with the other members of this configuration.
     Peers(Configuration),
@@ -74,7 +78,8 @@ pub enum Action {
     Disconnect(ConnectionId),
     /// Close the connection to this member, and answer with [`NodeEvent::Reset`].
     Redial(MemberId),
-    /// Send the queued messages now, so that a vote is transmitted while this replica writes it to the log [DEC-11].
+    /// Send the queued messages now, so that a vote is transmitted while this replica writes it to the
+    /// log [DEC-11].
     Flush,
     /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution thread.
     Apply(Vec<Apply>),
@@ -82,7 +87,8 @@ pub enum Action {
     GiveBack(Vec<(Write, Fate)>),
     /// Ask the application this question after the queued notifications, and reply with [`Event::Answered`].
     Ask(QuestionId, Question),
-    /// After the queued notifications, the driver may ask the application to resolve the addresses of the new peers.
+    /// After the queued notifications, the driver may ask the application to resolve the addresses of the new
+    /// peers.
     Resolve,
     /// The consistent reads up to this token may run once this decree is executed.
     ReadIndex(ReadToken, Decree),
@@ -96,12 +102,13 @@ pub enum Action {
     CleanUp,
     /// Call [`Files::scrub`](crate::files::Files::scrub) in the background.
     Scrub,
-    /// Write the batch through [`Appended`](crate::Appended), after all earlier batches. Reply with [`NodeEvent::Written`] once it is
-    /// durable.
+    /// Write the batch through [`Appended`](crate::Appended), after all earlier batches. Reply with
+    /// [`NodeEvent::Written`] once it is durable.
     Write {
         /// The log records of this iteration of the event loop.
         batch: Batch,
-        /// True if the next log entry may be proposed before this one commits. The event loop should then not block on the write.
+        /// True if the next log entry may be proposed before this one commits. The event loop should then not
+        /// block on the write.
         is_urgent: bool,
     },
     /// Publish an `Observation` for readers, statistics and checks.
@@ -111,8 +118,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the action must wait until the pending metadata is written. An action waits if it could reveal that metadata to others, or
-    /// if it must stay in order with such an action.
+    /// Whether the action must wait until the pending metadata is written. An action waits if it could reveal
+    /// that metadata to others, or if it must stay in order with such an action.
     pub(super) const fn waits_for_metadata(&self) -> bool {
         !matches!(
             self,
@@ -140,6 +147,7 @@ pub enum Observation {
     Voted(Duration),
     /// A report of the engine. It is already in the diagnostic log.
     Report(Report),
-    /// A message with this member id was refused, because its sender has another set, address or list of members.
+    /// A message with this member id was refused, because its sender has another set, address or list of
+    /// members.
     Stranger(MemberId),
 }

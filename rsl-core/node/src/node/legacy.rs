@@ -1,5 +1,5 @@
-//! The node that runs the model of the legacy library. Like that library, the node has no set identity, does not check senders or files,
-//! and does not support `Replicated`. Real services never use this node.
+//! The node that runs the model of the legacy library. Like that library, the node has no set identity, does
+//! not check senders or files, and does not support `Replicated`. Real services never use this node.
 
 use std::any::TypeId;
 use std::mem;
@@ -25,7 +25,8 @@ use crate::types::{Instant, MemberId, MemberSet, Position};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
 
-/// The subset of [`Consensus`] that this node calls. It is used as a trait object, so that drivers need no type parameter.
+/// The subset of [`Consensus`] that this node calls. It is used as a trait object, so that drivers need no
+/// type parameter.
 pub(super) trait DynCore: Send {
     fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output);
     fn deadline(&self) -> Option<Instant>;
@@ -88,8 +89,8 @@ impl OtherCore {
     }
 }
 
-/// A node that runs an [`OtherCore`] instead of the engine. Its methods are documented on [`ReplicaNode`](super::ReplicaNode), under the
-/// same names.
+/// A node that runs an [`OtherCore`] instead of the engine. Its methods are documented on
+/// [`ReplicaNode`](super::ReplicaNode), under the same names.
 pub struct LegacyNode {
     pub(super) core: Box<dyn DynCore>,
     /// The state of the consensus core after it last ran.
@@ -296,8 +297,8 @@ impl LegacyNode {
         queries::checkpoint_sources(state, *own, &self.core.status(), self.state_sources(links))
     }
 
-    /// Passes the status replies of the proposed members to the core. Always returns an empty list, because the legacy library never
-    /// rejects a proposed member.
+    /// Passes the status replies of the proposed members to the core. Always returns an empty list, because
+    /// the legacy library never rejects a proposed member.
     pub(super) fn introduce(&mut self, _: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         queries::add_newcomers(&self.dispatcher.state, probes, &mut self.events);
         Vec::new()

@@ -1,4 +1,5 @@
-//! The parts of a member that the legacy library lacks, and the order in which they run in each turn of the event loop.
+//! The parts of a member that the legacy library lacks, and the order in which they run in each turn of the
+//! event loop.
 
 use std::mem;
 use std::net::SocketAddrV4;
@@ -25,10 +26,11 @@ use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
 
-/// The minimum interval between the status queries that confirm consistent reads. It applies while legacy members are connected, because
-/// they log every query.
+/// The minimum interval between the status queries that confirm consistent reads. It applies while legacy
+/// members are connected, because they log every query.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
-/// A replica that has lost its identity file may not become primary for this long after startup, so that it can first hear from its set.
+/// A replica that has lost its identity file may not become primary for this long after startup, so that it
+/// can first hear from its set.
 const LISTENING_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -48,13 +50,13 @@ pub(crate) struct Member {
     restart: Option<StopReason>,
     /// Whether legacy peers are connected, as last reported to the engine.
     has_legacy_peers: bool,
-    /// Whether a primary must hold back requests until a majority knows the set's identity, as last reported to the engine with
-    /// `Event::AwaitsIdentity`.
+    /// Whether a primary must hold back requests until a majority knows the set's identity, as last reported
+    /// to the engine with `Event::AwaitsIdentity`.
     awaits_identity: bool,
 }
 
-/// Builds the `Peers` view of a member. This is a macro because a method would borrow the whole member, and the caller needs to borrow
-/// another field mutably.
+/// Builds the `Peers` view of a member. This is a macro because a method would borrow the whole member, and
+/// the caller needs to borrow another field mutably.
 macro_rules! peers {
     ($member:expr) => {
         Peers { identity: &$member.identity, links: &$member.links, summaries: &$member.summaries }
@@ -109,8 +111,8 @@ impl Member {
         }
     }
 
-    /// Tells the engine about current conditions, such as whether it may pipeline. These events are queued ahead of all others, so that
-    /// they apply to the whole iteration of the event loop.
+    /// Tells the engine about current conditions, such as whether it may pipeline. These events are queued
+    /// ahead of all others, so that they apply to the whole iteration of the event loop.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
         let identity = &mut self.identity;
@@ -132,8 +134,8 @@ impl Member {
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
-        // A silent connection does not prove that a member runs the legacy library, because the operating system also accepts connections
-        // for a frozen process. Only the member's messages count.
+        // A silent connection does not prove that a member runs the legacy library, because the operating
+        // system also accepts connections for a frozen process. Only the member's messages count.
         let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
         cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
         if self.has_legacy_peers != has_legacy_peers {
@@ -174,8 +176,8 @@ impl Member {
         cx.wants_links = true;
     }
 
-    /// Fills in an outgoing request for log entries or a checkpoint. The added fields let the source verify this replica's set and history,
-    /// and resume an interrupted copy.
+    /// Fills in an outgoing request for log entries or a checkpoint. The added fields let the source verify
+    /// this replica's set and history, and resume an interrupted copy.
     fn prepare_fetch(
         &mut self,
         cx: &Context,
@@ -192,8 +194,8 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // A primary only stores the copied checkpoint, so any decree will do. Other roles load the checkpoint, so it must be
-                    // newer than their log.
+                    // A primary only stores the copied checkpoint, so any decree will do. Other roles load
+                    // the checkpoint, so it must be newer than their log.
                     let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
                     (*from, *size) = cx.files.resume(header, *from, *size, after);
                     *decree = header.decree;
@@ -207,8 +209,8 @@ impl Member {
 
     /// Answers the engine's `CanBecomePrimary` query. Returns `None` if the application must answer instead.
     fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
-        // A replica that has lost its identity file must not lead: it would give the set a new identity, and it has also lost its recorded
-        // list of members [V7-45].
+        // A replica that has lost its identity file must not lead: it would give the set a new identity, and
+        // it has also lost its recorded list of members [V7-45].
         let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
         if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
             return Some(Answer::MayLead(None));
@@ -243,8 +245,8 @@ impl Member {
                 } else if super::dispatcher::checkpoint_in(&event)
                     .is_some_and(|decree| decree > cx.core.passed())
                 {
-                    // Treat the copied checkpoint like a membership change, because the log entries that the replica skips may contain such
-                    // a change.
+                    // Treat the copied checkpoint like a membership change, because the log entries that the
+                    // replica skips may contain such a change.
                     self.summaries.differences.enter(&cx.members);
                 }
                 cx.events.push(event);
@@ -269,7 +271,8 @@ impl Member {
 
     /// Returns the time by which the event loop must run again. `is_idle` means that the engine has no timer.
     pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
-        // An idle engine has no timer. Without this deadline, the member would never notice a hung application or deleted files.
+        // An idle engine has no timer. Without this deadline, the member would never notice a hung
+        // application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
         [periodic, self.links.deadline(), self.identity.deadline(&cx.core), self.wishes.deadline()]
             .into_iter()
@@ -285,7 +288,8 @@ impl Member {
         self.watch_wishes(cx, turn, actions);
     }
 
-    /// Lets the other components see the queued connection updates and commands before the engine processes them.
+    /// Lets the other components see the queued connection updates and commands before the engine processes
+    /// them.
     pub(super) fn before_engine(&mut self, cx: &Context) {
         for event in &cx.events {
             match event {
@@ -300,17 +304,18 @@ impl Member {
     pub(super) fn shown_role(&self, cx: &Context) -> Role {
         let progress = &cx.state.progress;
         match cx.core.role() {
-            // Hide the primary role from the application if the replica leads only to commit an operator's instruction to skip a
-            // command [V7-52].
+            // Hide the primary role from the application if the replica leads only to commit an operator's
+            // instruction to skip a command [V7-52].
             Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
-            // A primary that runs another Prepare, to exceed a higher promised ballot, still appears as primary to the application [V7-42].
+            // A primary that runs another Prepare, to exceed a higher promised ballot, still appears as
+            // primary to the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
             role => role,
         }
     }
 
-    /// Runs the last steps of a loop iteration, before the engine's effects are handled. `is_logged` means that every log record is
-    /// durable. Returns the reason if the replica has to restart.
+    /// Runs the last steps of a loop iteration, before the engine's effects are handled. `is_logged` means
+    /// that every log record is durable. Returns the reason if the replica has to restart.
     pub(super) fn end_turn(
         &mut self,
         cx: &mut Context,
@@ -359,7 +364,8 @@ impl Member {
                     return None;
                 }
             }
-            // Refuse the save: the replica was started with the wrong list of members, and a checkpoint would make that list permanent.
+            // Refuse the save: the replica was started with the wrong list of members, and a checkpoint would
+            // make that list permanent.
             Effect::Apply(Apply::Save(request))
                 if self.identity.has_other_list_for(request.configuration.number) =>
             {
@@ -401,10 +407,11 @@ impl Member {
         }
     }
 
-    /// Removes from `links` the peers that must not be asked for a state on disk. Returns the learn ports of additional sources.
+    /// Removes from `links` the peers that must not be asked for a state on disk. Returns the learn ports of
+    /// additional sources.
     pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        // Ask only peers known to be in this set. Another set may have taken over a silent member's address, and an earlier release gives
-        // its state to anybody.
+        // Ask only peers known to be in this set. Another set may have taken over a silent member's address,
+        // and an earlier release gives its state to anybody.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));
         if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending

@@ -17,7 +17,8 @@
 //!
 //! Each part owns its state. Its methods take the shared `Context`, and name the other parts that they read.
 //!
-//! The model of the legacy library has a small node of its own in `legacy.rs`. A driver holds either node as an [`AnyNode`].
+//! The model of the legacy library has a small node of its own in `legacy.rs`. A driver holds either node as
+//! an [`AnyNode`].
 
 mod any;
 mod batch;
@@ -109,18 +110,21 @@ impl NodeSettings {
 
 /// A replica that uses the engine, from its start to its stop.
 ///
-/// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived or the
-/// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) that these calls produce.
+/// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived
+/// or the [`deadline`](Self::deadline) is reached, and performs the [actions](Action) that these calls
+/// produce.
 #[derive(Debug)]
 pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
-    /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle such events immediately.
+    /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle
+    /// such events immediately.
     waiting_since: Option<Instant>,
     /// The engine's next deadline. It changes only when the engine runs.
     core_due_at: Option<Instant>,
-    /// A buffer for received events. It is empty between iterations of the event loop, and is kept to reuse its memory.
+    /// A buffer for received events. It is empty between iterations of the event loop, and is kept to reuse
+    /// its memory.
     arrived: Vec<NodeEvent>,
 }
 
@@ -156,7 +160,8 @@ impl ReplicaNode {
     }
 }
 
-/// Copies values between the settings and the shared state, and returns the initial state of the consensus core.
+/// Copies values between the settings and the shared state, and returns the initial state of the consensus
+/// core.
 fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Started<J>) -> Restart {
     let mut restart = Restart::from(started.recovered.clone());
     restart.votes = mem::take(&mut started.votes);
@@ -169,8 +174,8 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart
 }
 
-/// Returns an event that disables checkpoints if the application declined to save during the replay. They stay disabled until the
-/// application allows them again [XFER-46].
+/// Returns an event that disables checkpoints if the application declined to save during the replay. They
+/// stay disabled until the application allows them again [XFER-46].
 fn first_event<J>(started: &Started<J>) -> Option<Event> {
     started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)))
 }

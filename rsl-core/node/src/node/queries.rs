@@ -39,18 +39,20 @@ impl ReplicaNode {
         !self.dispatcher.is_persisting
     }
 
-    /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead within an election delay.
+    /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could
+    /// lead within an election delay.
     pub fn unready(&self, now: Instant) -> Option<String> {
         readiness::unready(&self.cx, self.member.trouble(&self.cx), now)
     }
 
-    /// Describes how this replica has diverged from other members. `None` if no divergence is known, or a majority
-    /// agrees with this replica [V7-47].
+    /// Describes how this replica has diverged from other members. `None` if no divergence is known, or a
+    /// majority agrees with this replica [V7-47].
     pub fn difference(&self) -> Option<String> {
         self.member.trouble(&self.cx).difference
     }
 
-    /// Returns true if this replica's executed requests differ from another member's, and no majority agrees with this replica.
+    /// Returns true if this replica's executed requests differ from another member's, and no majority agrees
+    /// with this replica.
     pub fn has_other_history(&self) -> bool {
         self.member.trouble(&self.cx).has_other_history
     }
@@ -91,7 +93,8 @@ impl ReplicaNode {
         self.member.take_order(&mut self.cx, now, order)
     }
 
-    /// Prepares an operator's change of the members. The result names the members that must answer at their new addresses.
+    /// Prepares an operator's change of the members. The result names the members that must answer at their
+    /// new addresses.
     ///
     /// # Errors
     /// When the edit would be invalid for any set.
@@ -110,7 +113,8 @@ impl ReplicaNode {
         self.member.wishes.are_open()
     }
 
-    /// Returns the current members. During a membership change, also returns the requested members and what the change is waiting for.
+    /// Returns the current members. During a membership change, also returns the requested members and what
+    /// the change is waiting for.
     pub fn wanted(&self, now: Instant) -> Wanted {
         self.member.wanted(&self.cx, now)
     }
@@ -134,8 +138,8 @@ impl ReplicaNode {
         checkpoint_sources(&self.cx.state, self.cx.settings.engine.member, &self.cx.core.status(), peers)
     }
 
-    /// Passes the status replies of the proposed `members` to the engine. Returns the members that would not take part in the new
-    /// configuration, each with the reason.
+    /// Passes the status replies of the proposed `members` to the engine. Returns the members that would not
+    /// take part in the new configuration, each with the reason.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
         *self.cx.state.features.lock() =
@@ -148,14 +152,14 @@ impl ReplicaNode {
             absent.retain(|(other, _)| *other != member);
             absent.push((member, why));
         }
-        // Ignore the engine's `NoCheckpoint` if a checkpoint was saved. The application is notified of a checkpoint before the engine is,
-        // and may add a member at once.
+        // Ignore the engine's `NoCheckpoint` if a checkpoint was saved. The application is notified of a
+        // checkpoint before the engine is, and may add a member at once.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
         absent
     }
 
-    /// Returns an `Absence` if the replica at a member's proposed address belongs to another set, or uses the wrong directory. The
-    /// directory is checked only for current voters.
+    /// Returns an `Absence` if the replica at a member's proposed address belongs to another set, or uses the
+    /// wrong directory. The directory is checked only for current voters.
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
@@ -166,8 +170,9 @@ impl ReplicaNode {
                     && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
             }
         };
-        // If a script has deleted a member's history, the member keeps reporting its former set until it is invited to a new one. Such a
-        // member can be recognized: it cannot vote, and its only log entry is the one in its checkpoint [V7-55].
+        // If a script has deleted a member's history, the member keeps reporting its former set until it is
+        // invited to a new one. Such a member can be recognized: it cannot vote, and its only log entry is
+        // the one in its checkpoint [V7-55].
         let may_be_cleaned = !self.cx.members.contains(*member)
             && !self.cx.state.stored.is_on()
             && status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1)
@@ -182,15 +187,17 @@ impl ReplicaNode {
         }
     }
 
-    /// Returns the messages that grant the right to vote to proposed members that have a new directory. The caller must send the messages
-    /// before the membership change. If the result is `None`, the caller retries after the next iteration of the event loop.
+    /// Returns the messages that grant the right to vote to proposed members that have a new directory. The
+    /// caller must send the messages before the membership change. If the result is `None`, the caller
+    /// retries after the next iteration of the event loop.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         if has_answers { None } else { self.cx.core.introductions() }
     }
 }
 
-/// Validates `edit`, and returns a `Change` that lists the added and moved members. The caller must query their status first.
+/// Validates `edit`, and returns a `Change` that lists the added and moved members. The caller must query
+/// their status first.
 pub(super) fn questions_for(
     lists: Wanted,
     version: ProtocolVersion,
@@ -215,7 +222,8 @@ pub(super) fn questions_for(
     // A cancellation adds nothing, and an edit that does not fit is refused later.
     let goal = lists.judge(edit).unwrap_or_else(|_| members.clone());
     let nodes: Vec<Node> = goal.nodes.iter().filter(|node| !lists.knows(node)).cloned().collect();
-    // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a non-voting member.
+    // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a
+    // non-voting member.
     let longest = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
     if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > longest) {
@@ -241,7 +249,8 @@ pub(super) fn checkpoint_sources(
     peers: Vec<SocketAddrV4>,
 ) -> Sources {
     Sources {
-        // With a state on disk, no peer is a source, because a peer's checkpoint only points to that peer's own store.
+        // With a state on disk, no peer is a source, because a peer's checkpoint only points to that peer's
+        // own store.
         peers: if state.stored.is_on() { Vec::new() } else { peers },
         own,
         version: status.version,

@@ -1,5 +1,5 @@
-//! Logs the engine's reports for the operator. A peer can cause the same report with every message, so each report is
-//! logged at most once a minute per peer [HARD-101].
+//! Logs the engine's reports for the operator. A peer can cause the same report with every message, so each
+//! report is logged at most once a minute per peer [HARD-101].
 
 use std::time::Duration;
 
@@ -15,21 +15,24 @@ use crate::wire::{Obstacle, Refusal};
 pub(super) struct Reports {
     /// Rate-limits the diagnostic messages, separately for each message text and peer.
     said: TopicLimits<&'static str, MemberId>,
-    /// Rate-limits the alerts about divergence, separately for each peer. The topic is (subject, kind, whether the position is known).
+    /// Rate-limits the alerts about divergence, separately for each peer. The topic is (subject, kind,
+    /// whether the position is known).
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
-    /// Rate-limits the messages that say what a repair waits for. The limit is per text, so that the operator sees each new reason.
+    /// Rate-limits the messages that say what a repair waits for. The limit is per text, so that the operator
+    /// sees each new reason.
     repairs: LogLimit<String>,
-    /// The time since which a legacy member has been connected, although it cannot read the set's log entries.
+    /// The time since which a legacy member has been connected, although it cannot read the set's log
+    /// entries.
     excluded_since: Option<Instant>,
     /// The last refusal of this replica by another member.
     refusal: Option<(Instant, MemberId, Refusal)>,
 }
 
-/// The delay before the alert about a legacy member. A member that runs this library looks like a legacy member until it identifies itself,
-/// which it does within this time.
+/// The delay before the alert about a legacy member. A member that runs this library looks like a legacy
+/// member until it identifies itself, which it does within this time.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
-/// After a member refuses this replica, the refusal is shown to the operator for this long. If the cause persists, a retry renews the
-/// refusal before it expires.
+/// After a member refuses this replica, the refusal is shown to the operator for this long. If the cause
+/// persists, a retry renews the refusal before it expires.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {

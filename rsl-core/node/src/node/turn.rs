@@ -1,4 +1,5 @@
-//! One iteration (turn) of a node's event loop: handles the events, runs the engine, and computes the next deadline.
+//! One iteration (turn) of a node's event loop: handles the events, runs the engine, and computes the next
+//! deadline.
 
 use std::mem;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use super::{Action, Environment, MetadataWrite, NodeEvent, ReplicaNode, readines
 use crate::engine::{Concern, Effect, Event, StopReason};
 use crate::types::Instant;
 
-/// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for the next iteration of the event loop.
+/// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for the next iteration of the
+/// event loop.
 const BOOKKEEPING_DELAY: Duration = Duration::from_millis(5);
 
 impl ReplicaNode {
@@ -20,8 +22,8 @@ impl ReplicaNode {
         self.hold(actions);
     }
 
-    /// Schedules a write of the set's identity file, if the next messages and log writes depend on that file. They then wait until the file
-    /// is written.
+    /// Schedules a write of the set's identity file, if the next messages and log writes depend on that file.
+    /// They then wait until the file is written.
     fn order_identity_write(&mut self) {
         if mem::take(&mut self.member.identity.is_urgent) {
             self.cx.metadata.order(MetadataWrite::Identity);
@@ -52,7 +54,8 @@ impl ReplicaNode {
         }
     }
 
-    /// The deadline for the next iteration of the event loop. `None` if the loop need not run until an event arrives.
+    /// The deadline for the next iteration of the event loop. `None` if the loop need not run until an event
+    /// arrives.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.dispatcher.is_persisting {
@@ -76,13 +79,14 @@ impl ReplicaNode {
             .min()
     }
 
-    /// Runs the engine once, over the pending events, the received messages and the requests that are due. Returns the clock reading that
-    /// this iteration has used [PROTO-53].
+    /// Runs the engine once, over the pending events, the received messages and the requests that are due.
+    /// Returns the clock reading that this iteration has used [PROTO-53].
     pub fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
         self.run_turn(environment, actions, false)
     }
 
-    /// For the simulator: like [`turn`](Self::turn), but also runs the engine steps that `turn` would skip as unnecessary.
+    /// For the simulator: like [`turn`](Self::turn), but also runs the engine steps that `turn` would skip as
+    /// unnecessary.
     ///
     /// # Panics
     /// If a skipped step has an effect.
@@ -101,8 +105,8 @@ impl ReplicaNode {
         }
         let mut arrived = mem::take(&mut self.arrived);
         environment.receive(&mut arrived);
-        // Read the clock only after receiving the messages. The process may freeze at any moment, so an earlier reading could date a lease
-        // from before the arrival of the heartbeat that began it.
+        // Read the clock only after receiving the messages. The process may freeze at any moment, so an
+        // earlier reading could date a lease from before the arrival of the heartbeat that began it.
         let now = environment.now();
         for event in arrived.drain(..) {
             self.take(now, event, actions);
@@ -163,8 +167,9 @@ impl ReplicaNode {
         }
     }
 
-    /// Checks that a shortened iteration of the event loop, which skips some engine steps, misses no work. First a full iteration handles
-    /// the timers. Then the shortened iteration runs. Finally another full iteration runs, and must have no effect.
+    /// Checks that a shortened iteration of the event loop, which skips some engine steps, misses no work.
+    /// First a full iteration handles the timers. Then the shortened iteration runs. Finally another full
+    /// iteration runs, and must have no effect.
     fn check_short_turn(&mut self, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let events = mem::take(&mut self.cx.events);
         self.run_core(turn, actions);
@@ -190,8 +195,9 @@ impl ReplicaNode {
         }
         self.member.before_engine(&self.cx);
         self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
-        // During a repair, such as skipping a command, accept the peers' messages without asking the application. The application has no
-        // state then, and its thread is busy copying another member's state.
+        // During a repair, such as skipping a command, accept the peers' messages without asking the
+        // application. The application has no state then, and its thread is busy copying another member's
+        // state.
         if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);
@@ -240,7 +246,8 @@ impl ReplicaNode {
         self.dispatcher.order_rest(now, deferred, &mut self.cx.metadata, actions);
     }
 
-    /// Stops the engine. The only actions that this adds to `actions` are aborts of the requests that the engine has accepted [PROTO-168].
+    /// Stops the engine. The only actions that this adds to `actions` are aborts of the requests that the
+    /// engine has accepted [PROTO-168].
     pub fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
         let events = last_events(mem::take(&mut self.cx.events), reason);
         self.cx.core.handle(now, events, &mut self.dispatcher.output);

@@ -1,4 +1,5 @@
-//! What the `Core` needs from an application, and from the code that runs the `Core`. Every error comes from the application or its store.
+//! What the `Core` needs from an application, and from the code that runs the `Core`. Every error comes from
+//! the application or its store.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -23,16 +24,18 @@ pub trait Application {
     fn loaded(&mut self, version: u32);
     /// Computes a digest of the state, if the application's `Traits` declare that it has one.
     fn digest(&self) -> io::Result<u64>;
-    /// Applies a batch with [`Batch::run`]. A state on disk stores the returned `Notes` in the same transaction.
+    /// Applies a batch with [`Batch::run`]. A state on disk stores the returned `Notes` in the same
+    /// transaction.
     fn apply(&mut self, batch: Batch<'_, Self::Answer>) -> io::Result<()>;
     /// The latest time at which the application wants its next batch.
     fn alarm(&mut self) -> io::Result<Option<Time>>;
-    /// A snapshot that can be saved while further batches are applied, or `None` if the application offers none.
+    /// A snapshot that can be saved while further batches are applied, or `None` if the application offers
+    /// none.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
     /// Writes the present state.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
-    /// Replaces the state with a saved one. A state on disk may use several transactions for this, but they must not change the library's
-    /// metadata entries.
+    /// Replaces the state with a saved one. A state on disk may use several transactions for this, but they
+    /// must not change the library's metadata entries.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
     /// The application's store, or `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
@@ -57,8 +60,8 @@ pub trait Store {
     fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>>;
 }
 
-/// The result of a command. The caller gets the original value. The encoded form is compared between members, and is decoded only to answer
-/// a repeated request.
+/// The result of a command. The caller gets the original value. The encoded form is compared between members,
+/// and is decoded only to answer a repeated request.
 pub trait Answer: Sized {
     /// Appends the encoded answer.
     fn encode(&self, into: &mut Vec<u8>) -> io::Result<()>;
@@ -76,14 +79,16 @@ impl Answer for Vec<u8> {
     }
 }
 
-/// The interface of a `Core` to the member that runs it. The application's state may be locked during these calls.
+/// The interface of a `Core` to the member that runs it. The application's state may be locked during these
+/// calls.
 pub trait CoreHost {
-    /// A monotonic clock. The core reads it after a sync, so that a slow sync does not make the next sync due at once.
+    /// A monotonic clock. The core reads it after a sync, so that a slow sync does not make the next sync due
+    /// at once.
     fn now(&self) -> Instant;
     /// The identity of the set, if it has one.
     fn set_identity(&self) -> Option<SetId>;
-    /// Reports when the application wants its next batch. Called after each batch and each load, if the application
-    /// uses the time of the set.
+    /// Reports when the application wants its next batch. Called after each batch and each load, if the
+    /// application uses the time of the set.
     fn set_alarm(&self, alarm: Alarm);
     /// The state that the `Core` shares with the running node.
     fn service(&self) -> Arc<ServiceState>;
@@ -91,8 +96,8 @@ pub trait CoreHost {
 
 /// The callers that wait for the requests of one decree.
 pub trait Callers<Answer> {
-    /// Stores the outcome of the next request. The request's submitter must not receive the outcome before [`release`](Self::release) is
-    /// called.
+    /// Stores the outcome of the next request. The request's submitter must not receive the outcome before
+    /// [`release`](Self::release) is called.
     fn hold(&mut self, done: Done<Answer>);
     /// Delivers the outcomes that `hold` has collected to their callers.
     fn release(&mut self);

@@ -18,7 +18,8 @@ use crate::service_data::{
 pub enum Done<Answer> {
     /// The application has applied the request's command. Holds the answer.
     Applied(Answer),
-    /// The request has a request number or an idempotency key, and was not applied, usually because it is a duplicate.
+    /// The request has a request number or an idempotency key, and was not applied, usually because it is a
+    /// duplicate.
     Repeated(Result<Answer, NoAnswer>),
     /// The request asks for a checkpoint after its decree.
     Checkpoint,
@@ -28,8 +29,8 @@ pub enum Done<Answer> {
     Skipped,
 }
 
-/// Commands that are applied together. Every member gets the same batches with the same times. A batch without commands only carries a
-/// time.
+/// Commands that are applied together. Every member gets the same batches with the same times. A batch
+/// without commands only carries a time.
 pub struct Batch<'a, Answer> {
     pub(super) vote: &'a Vote,
     pub(super) time: Time,
@@ -41,7 +42,8 @@ pub struct Batch<'a, Answer> {
     pub(super) answers: &'a mut Answers,
     /// Called with the index of each command before it is applied, and with `None` after the last command.
     pub(super) applying: &'a mut dyn FnMut(Option<u32>),
-    /// For a state on disk: the tracker of the store's metadata entries, and the state's position after this batch.
+    /// For a state on disk: the tracker of the store's metadata entries, and the state's position after this
+    /// batch.
     pub(super) notebook: Option<(&'a mut Notebook, StoredPosition)>,
     /// Takes the result of each request, in order.
     pub(super) done: &'a mut dyn FnMut(Done<Answer>),
@@ -58,8 +60,8 @@ impl<T> Batch<'_, T> {
         self.rules.version
     }
 
-    /// Returns true if the batch's commands need not be checked for unknown fields. That holds if the set has applied them before, or if
-    /// the service uses versions to admit commands [V7-53].
+    /// Returns true if the batch's commands need not be checked for unknown fields. That holds if the set has
+    /// applied them before, or if the service uses versions to admit commands [V7-53].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
     }
@@ -71,8 +73,8 @@ impl<T> Batch<'_, T> {
 }
 
 impl<T: Answer> Batch<'_, T> {
-    /// Calls `apply` for each command. Returns the library's metadata, which a state on disk must store in the same transaction as the
-    /// commands.
+    /// Calls `apply` for each command. Returns the library's metadata, which a state on disk must store in
+    /// the same transaction as the commands.
     ///
     /// # Errors
     /// The first error that `apply` returns.
@@ -80,7 +82,8 @@ impl<T: Answer> Batch<'_, T> {
         let skipped = &self.rules.skipped;
         let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
-            // Only a state in memory may stop in the middle of a batch. A state on disk would commit the partial batch.
+            // Only a state in memory may stop in the middle of a batch. A state on disk would commit the
+            // partial batch.
             if self.notebook.is_none() && self.service.is_abandoned() {
                 break;
             }
@@ -98,7 +101,8 @@ impl<T: Answer> Batch<'_, T> {
                 _ if let Some(answer) = id.and_then(|id| self.repeat(id, &request)) => Done::Repeated(answer),
                 _ if skipped.contains(&at) => {
                     tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
-                    // Remember the skipped request. Otherwise the command would be applied when the client retries it.
+                    // Remember the skipped request. Otherwise the command would be applied when the client
+                    // retries it.
                     if let Some(id) = id {
                         self.remember(id, None);
                     }
@@ -120,7 +124,8 @@ impl<T: Answer> Batch<'_, T> {
         Ok(notes.unwrap_or_default())
     }
 
-    /// Returns the outcome for a request that must not be applied, such as a duplicate. `None` if the request is to be applied.
+    /// Returns the outcome for a request that must not be applied, such as a duplicate. `None` if the request
+    /// is to be applied.
     fn repeat(&mut self, once: Once, request: &Request<'_>) -> Option<Result<T, NoAnswer>> {
         let (id, fingerprint) = match once {
             Once::Numbered(numbered) => numbered,
@@ -196,7 +201,8 @@ pub(super) fn repeated<T: Answer>(
     }
 }
 
-/// Refuses a request from an evicted client if the request number is at most `up_to`, the highest number that the client may have used.
+/// Refuses a request from an evicted client if the request number is at most `up_to`, the highest number that
+/// the client may have used.
 pub(super) fn forgotten(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
     up_to.filter(|up_to| id.number <= *up_to).map(|up_to| NoAnswer::Forgotten { up_to })
 }

@@ -1,22 +1,24 @@
 //! The steps of a shutdown, and of a leadership transfer.
 //!
-//! The caller calls `step` repeatedly, and carries out each step that it returns. Times are measured from the start of the shutdown or
-//! transfer, because a replica that restarts within its process gets a new clock.
+//! The caller calls `step` repeatedly, and carries out each step that it returns. Times are measured from the
+//! start of the shutdown or transfer, because a replica that restarts within its process gets a new clock.
 
 use std::time::Duration;
 
 use crate::types::MemberId;
 
-/// How long a shutdown waits for the replies to pending writes. It is short because Docker kills a process after ten seconds, and a
-/// connection attempt may delay the shutdown by another five.
+/// How long a shutdown waits for the replies to pending writes. It is short because Docker kills a process
+/// after ten seconds, and a connection attempt may delay the shutdown by another five.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a leader waits for a successor during its shutdown.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A leadership transfer may take up to `TRANSFER_TIMEOUT`. Meanwhile the handover request is repeated every `RETRY_INTERVAL`.
+/// A leadership transfer may take up to `TRANSFER_TIMEOUT`. Meanwhile the handover request is repeated every
+/// `RETRY_INTERVAL`.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(2500);
 
-/// The orderly end of a member: it waits for the answers to its writes, hands over its leadership, and unloads.
+/// The orderly end of a member: it waits for the answers to its writes, hands over its leadership, and
+/// unloads.
 #[derive(Debug)]
 pub struct Shutdown {
     own: MemberId,
@@ -42,8 +44,8 @@ impl Shutdown {
         Shutdown { own, has_other_voters, relinquished_at: None }
     }
 
-    /// Returns the next step of the shutdown. `leader` is this member's own id while it accepts requests, and otherwise the id of its
-    /// primary. `has_open_writes` is true while any write is pending.
+    /// Returns the next step of the shutdown. `leader` is this member's own id while it accepts requests, and
+    /// otherwise the id of its primary. `has_open_writes` is true while any write is pending.
     pub fn step(
         &mut self,
         elapsed: Duration,
@@ -67,8 +69,8 @@ impl Shutdown {
     }
 }
 
-/// A transfer of leadership to a given member. The handover is requested repeatedly, because the engine makes only one attempt for each
-/// request.
+/// A transfer of leadership to a given member. The handover is requested repeatedly, because the engine makes
+/// only one attempt for each request.
 #[derive(Debug)]
 pub struct LeaderTransfer {
     successor: MemberId,
@@ -80,7 +82,8 @@ pub struct LeaderTransfer {
 pub enum TransferStep {
     /// Ask again soon.
     Wait,
-    /// Pass [`Event::HandOver`](crate::engine::Event::HandOver) with the given successor to the engine, and then ask for the next step.
+    /// Pass [`Event::HandOver`](crate::engine::Event::HandOver) with the given successor to the engine, and
+    /// then ask for the next step.
     HandOver(MemberId),
     /// The successor leads.
     Done,
@@ -95,8 +98,9 @@ impl LeaderTransfer {
         LeaderTransfer { successor, next_request: Duration::ZERO }
     }
 
-    /// Returns the next step of the transfer. `leader` has the same meaning as in [`Shutdown::step`]. `shown_leader` is the leader as
-    /// reported to the service. A new leader reports itself only after it has applied the writes of earlier leaders.
+    /// Returns the next step of the transfer. `leader` has the same meaning as in [`Shutdown::step`].
+    /// `shown_leader` is the leader as reported to the service. A new leader reports itself only after it has
+    /// applied the writes of earlier leaders.
     pub fn step(
         &mut self,
         elapsed: Duration,

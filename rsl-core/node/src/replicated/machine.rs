@@ -25,7 +25,8 @@ use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
 use crate::shared::ServiceState;
 use crate::state_check::{MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 
-/// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
+/// Callers get their answers in portions of this size, so that they continue while the rest of the decree is
+/// executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
 
 /// A digest that is due. It must be passed to [`Core::take_digest`] before execution continues.
@@ -40,7 +41,8 @@ pub struct DueDigest {
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub struct Ended {
-    /// Why the member must stop. If the application failed in a command, the text includes that command's position.
+    /// Why the member must stop. If the application failed in a command, the text includes that command's
+    /// position.
     pub why: String,
     /// The application has panicked.
     pub is_panic: bool,
@@ -65,7 +67,8 @@ impl Ended {
 /// Creates an application object with an empty state.
 pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 
-/// One member's copy of a replicated application. Other threads may use it for reads and writes while it executes the log.
+/// One member's copy of a replicated application. Other threads may use it for reads and writes while it
+/// executes the log.
 pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
@@ -76,11 +79,12 @@ pub struct Core<A> {
     pub(super) traits: Traits,
     /// The highest version of the set that this member's state has ever had.
     version: AtomicU32,
-    /// The earliest time for the next routine digest. A digest may be computed earlier if an operator or a member is waiting for it, or if
-    /// it must be compared with a digest in the log.
+    /// The earliest time for the next routine digest. A digest may be computed earlier if an operator or a
+    /// member is waiting for it, or if it must be compared with a digest in the log.
     digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
-    /// The table of clients. It has its own lock, so that submitting a write does not wait for the application.
+    /// The table of clients. It has its own lock, so that submitting a write does not wait for the
+    /// application.
     clients: RwLock<Clients>,
     recent: Recent,
     saver: Mutex<Saver>,
@@ -88,8 +92,9 @@ pub struct Core<A> {
 }
 
 impl<A: Application> Core<A> {
-    /// Creates the `Core` for `application`. `create` makes an empty state object, and is `None` for a state on disk. Up to `stream_memory`
-    /// bytes of recent log entries are kept for the streams of applied commands.
+    /// Creates the `Core` for `application`. `create` makes an empty state object, and is `None` for a state
+    /// on disk. Up to `stream_memory` bytes of recent log entries are kept for the streams of applied
+    /// commands.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
             create: create.map(Arc::from),
@@ -137,7 +142,8 @@ impl<A: Application> Core<A> {
         self.state.read()
     }
 
-    /// Like [`state`](Self::state), but `None` if the application keeps the state locked for longer than `patience`.
+    /// Like [`state`](Self::state), but `None` if the application keeps the state locked for longer than
+    /// `patience`.
     pub fn state_within(&self, patience: Duration) -> Option<RwLockReadGuard<'_, State<A>>> {
         if patience.is_zero() { self.state.try_read() } else { self.state.try_read_for(patience) }
     }
@@ -155,7 +161,8 @@ impl<A: Application> Core<A> {
     /// Executes a log entry that has requests, and then computes a digest if the entry asks for one.
     ///
     /// # Errors
-    /// When the member must stop. The outcome of each request whose answer has not been delivered is then unknown.
+    /// When the member must stop. The outcome of each request whose answer has not been delivered is then
+    /// unknown.
     pub fn execute(
         &self,
         vote: &Vote,
@@ -168,7 +175,8 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// The first part of [`execute`](Self::execute), without the digest. The simulator lets time pass between this part and the digest.
+    /// The first part of [`execute`](Self::execute), without the digest. The simulator lets time pass between
+    /// this part and the digest.
     ///
     /// # Errors
     /// Like `execute`.
@@ -188,7 +196,8 @@ impl<A: Application> Core<A> {
             }
             count += 1;
             callers.hold(done);
-            // With a state on disk, no answer is delivered before the end of the batch, because the transaction may still fail.
+            // With a state on disk, no answer is delivered before the end of the batch, because the
+            // transaction may still fail.
             if count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
                 callers.release();
             }
@@ -196,8 +205,8 @@ impl<A: Application> Core<A> {
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         state.is_torn = true;
-        // If applying fails, this member must stop acting as leader. `clients` may hold answers from the failed transaction, and a leader
-        // would return those answers for duplicate requests.
+        // If applying fails, this member must stop acting as leader. `clients` may hold answers from the
+        // failed transaction, and a leader would return those answers for duplicate requests.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
             if head.time < state.time {
                 self.clients.write().keys.turn_back(state.time.0 - head.time.0);
@@ -240,8 +249,9 @@ impl<A: Application> Core<A> {
         Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
     }
 
-    /// Persists the log's latest digest in the store, so that the member can verify its state after a restart. The digest is recomputed
-    /// first and persisted only if it still matches, because even a batch without commands may change the state [V7-58].
+    /// Persists the log's latest digest in the store, so that the member can verify its state after a
+    /// restart. The digest is recomputed first and persisted only if it still matches, because even a batch
+    /// without commands may change the state [V7-58].
     fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
@@ -260,7 +270,8 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Passes a batch to the application. If a command fails, the error and the file `execution.txt` both name that command [V7-52].
+    /// Passes a batch to the application. If a command fails, the error and the file `execution.txt` both
+    /// name that command [V7-52].
     fn apply(
         &self,
         state: &mut State<A>,
@@ -305,12 +316,14 @@ impl<A: Application> Core<A> {
         Err(Ended { why, ..failure })
     }
 
-    /// Publishes the state's progress to the node. `head` describes the batch that was just applied, and is `None` after a load.
+    /// Publishes the state's progress to the node. `head` describes the batch that was just applied, and is
+    /// `None` after a load.
     fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
         let applied = &mut *service.applied.lock();
         applied.decree = state.decree;
         applied.time = state.time;
-        // A batch that only records a digest does not count as a state change. Otherwise every digest would trigger another digest.
+        // A batch that only records a digest does not count as a state change. Otherwise every digest would
+        // trigger another digest.
         if !head.is_some_and(|head| head.only_records) {
             applied.changed_at = state.decree;
             applied.has_new_commands = head.is_none_or(|head| head.check.is_none());
@@ -330,7 +343,8 @@ impl<A: Application> Core<A> {
         state.answers.publish(applied);
     }
 
-    /// Decides whether this member computes the digest that is due at `decree`, leaves it to the secondaries, or skips it [V7-49] [V7-65].
+    /// Decides whether this member computes the digest that is due at `decree`, leaves it to the secondaries,
+    /// or skips it [V7-49] [V7-65].
     fn due_digest(
         &self,
         decree: Decree,
@@ -362,7 +376,8 @@ impl<A: Application> Core<A> {
     /// Takes a digest of the state. Execution waits meanwhile, but reads do not [V7-49].
     pub fn take_digest(&self, due: DueDigest, host: &impl CoreHost) {
         let service = host.service();
-        // Catch a panic in `digest`. Otherwise a digest request, which the library itself submits, would crash every member.
+        // Catch a panic in `digest`. Otherwise a digest request, which the library itself submits, would
+        // crash every member.
         let digest = caught(|| self.state.read().application.digest());
         let ended = host.now();
         let took = ended.since(due.since);
@@ -396,8 +411,8 @@ impl<A: Application> Core<A> {
     }
 }
 
-/// Compares the state with the digests that the log entry `vote` contains. Runs before the batch is applied, so that a store saves the
-/// result in the same transaction as its new log position [V7-58].
+/// Compares the state with the digests that the log entry `vote` contains. Runs before the batch is applied,
+/// so that a store saves the result in the same transaction as its new log position [V7-58].
 fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
     let applied = &mut *service.applied.lock();
     for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {

@@ -1,4 +1,5 @@
-//! The notes: metadata that the library keeps in the store of a state on disk, so that it is always as new as the state.
+//! The notes: metadata that the library keeps in the store of a state on disk, so that it is always as new as
+//! the state.
 //!
 //! | key | value |
 //! |---|---|
@@ -16,16 +17,18 @@ use crate::service_data::{Clients, DigestRecord, Key, RequestId, Rules, Time, lo
 use crate::state_check::StoredVerdict;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
+/// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead
+/// of serving it [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
 /// The length of the header entry in the store's metadata (key 0), without the `StoredVerdict` at its end.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
-/// The full table of clients in the store is rewritten when the store has `MAX_NOTES` metadata entries, or when the incremental entries
-/// together exceed the table's size by `MAX_EXCESS_BYTES`.
+/// The full table of clients in the store is rewritten when the store has `MAX_NOTES` metadata entries, or
+/// when the incremental entries together exceed the table's size by `MAX_EXCESS_BYTES`.
 const MAX_NOTES: u32 = 4096;
 const MAX_EXCESS_BYTES: usize = 64 << 10;
 
-/// The library's metadata, as key-value pairs that the application must store. Each value replaces any earlier value under the same key.
+/// The library's metadata, as key-value pairs that the application must store. Each value replaces any
+/// earlier value under the same key.
 #[derive(Debug, Default)]
 #[must_use = "a restart needs them"]
 pub struct Notes(Vec<(u32, Vec<u8>)>);
@@ -47,8 +50,8 @@ pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 pub struct Notebook {
     /// The highest key among the valid metadata entries in the store.
     last: u32,
-    /// The sizes of two parts of the store's metadata: the full table of clients (`base`), and all incremental entries after it (the next
-    /// field).
+    /// The sizes of two parts of the store's metadata: the full table of clients (`base`), and all
+    /// incremental entries after it (the next field).
     base: usize,
     later: usize,
     /// The answers of the present batch.
@@ -57,7 +60,8 @@ pub struct Notebook {
     pub(super) verdict: StoredVerdict,
 }
 
-/// Reads the header entry (key 0) of the store's metadata. Returns the position, the time, and the highest valid metadata key.
+/// Reads the header entry (key 0) of the store's metadata. Returns the position, the time, and the highest
+/// valid metadata key.
 pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
     let Some(head) = note(0)? else { return Ok(Default::default()) };
     let mut head =
@@ -69,11 +73,13 @@ fn unreadable_head() -> io::Error {
     io::Error::other("note 0 is damaged, or of a later release")
 }
 
-/// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. Earlier releases do not write that part.
+/// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. Earlier releases
+/// do not write that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let (applied_by, record) =
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
-    // A `DigestRecord` is a multiple of four bytes long. One extra byte means that the state did not match that digest.
+    // A `DigestRecord` is a multiple of four bytes long. One extra byte means that the state did not match
+    // that digest.
     let (record, mark) = record.split_at(record.len() & !3);
     let record = DigestRecord::decode(record);
     let is_certain = head.starts_with(CONTRADICTED);
@@ -84,8 +90,8 @@ fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted, is_certain })
 }
 
-/// Reads the position of a store from its metadata entries. An empty store has no such entries. A header entry (key 0) whose values are all
-/// zero marks an unfinished load.
+/// Reads the position of a store from its metadata entries. An empty store has no such entries. A header
+/// entry (key 0) whose values are all zero marks an unfinished load.
 pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
     let head = read_head(note)?;
     Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
@@ -122,7 +128,8 @@ impl Notebook {
         write_key(key, time, answer, &mut self.answers).expect("memory takes it");
     }
 
-    /// Forces the next write to store the `Rules` and the full table of clients. Call this after any change other than a new answer.
+    /// Forces the next write to store the `Rules` and the full table of clients. Call this after any change
+    /// other than a new answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
     }
@@ -137,8 +144,8 @@ impl Notebook {
     ) -> Notes {
         let answers = std::mem::take(&mut self.answers);
         let mut notes = Vec::new();
-        // With many idempotency keys, the full table of clients and keys is large. So allow more incremental metadata entries before
-        // rewriting that table.
+        // With many idempotency keys, the full table of clients and keys is large. So allow more incremental
+        // metadata entries before rewriting that table.
         let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
         let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + MAX_EXCESS_BYTES;
         if self.is_outdated || (is_full && !answers.is_empty()) {

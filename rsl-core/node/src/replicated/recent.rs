@@ -1,4 +1,5 @@
-//! Each member keeps its newest decrees in memory for the stream of applied commands, so that a slow reader blocks nobody.
+//! Each member keeps its newest decrees in memory for the stream of applied commands, so that a slow reader
+//! blocks nobody.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -10,10 +11,12 @@ use rsl_core_protocol::wire::Vote;
 use super::state_check::answers::Encoded;
 use crate::service_data::{Kind, Position, Request, Time};
 
-/// The number of bytes that each buffered log entry counts against the memory limit, in addition to its own size.
+/// The number of bytes that each buffered log entry counts against the memory limit, in addition to its own
+/// size.
 const OVERHEAD: usize = 512;
 
-/// The number of requests between two stored offsets. A reader that begins inside a decree has to skip fewer requests than this.
+/// The number of requests between two stored offsets. A reader that begins inside a decree has to skip fewer
+/// requests than this.
 const OFFSET_INTERVAL: usize = 256;
 
 /// An applied log entry, kept in memory for the stream of applied commands.
@@ -24,7 +27,8 @@ pub struct AppliedDecree {
     /// The indexes of the repeated and the skipped requests, in ascending order.
     repeats: Vec<u32>,
     answers: Encoded,
-    /// The byte offset of each request whose index is a multiple of [`OFFSET_INTERVAL`]. Computed by the first reader that needs an offset.
+    /// The byte offset of each request whose index is a multiple of [`OFFSET_INTERVAL`]. Computed by the
+    /// first reader that needs an offset.
     offsets: OnceLock<Vec<usize>>,
 }
 
@@ -63,7 +67,8 @@ impl AppliedDecree {
         (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
     }
 
-    /// The applied commands from position `from` on. A request that only carries a time is returned with `None`.
+    /// The applied commands from position `from` on. A request that only carries a time is returned with
+    /// `None`.
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
         let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
         self.requests_near(first).filter_map(move |(index, request)| {
@@ -100,7 +105,8 @@ impl Recent {
         }
     }
 
-    /// Empties the buffer, because the application has loaded a state that includes everything up to `decree`.
+    /// Empties the buffer, because the application has loaded a state that includes everything up to
+    /// `decree`.
     pub(super) fn restart(&self, decree: Decree) {
         let oldest = if decree == Decree::ZERO { Position::default() } else { Position::after(decree) };
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
@@ -125,8 +131,8 @@ impl Recent {
         self.kept.lock().oldest
     }
 
-    /// Returns the first buffered entry at or after the decree of `from`. If `from` is no longer buffered, returns the oldest buffered
-    /// position as the error.
+    /// Returns the first buffered entry at or after the decree of `from`. If `from` is no longer buffered,
+    /// returns the oldest buffered position as the error.
     pub fn find(&self, from: Position) -> Result<Option<Arc<AppliedDecree>>, Position> {
         let kept = self.kept.lock();
         if from < kept.oldest {

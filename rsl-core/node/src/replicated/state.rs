@@ -1,4 +1,5 @@
-//! The replicated state: an application in memory or on disk, together with its time, its `Rules` and its log position.
+//! The replicated state: an application in memory or on disk, together with its time, its `Rules` and its log
+//! position.
 
 use std::io::{self, Read};
 use std::sync::atomic::Ordering;
@@ -57,7 +58,8 @@ impl<A: Application> State<A> {
         }
     }
 
-    /// Whether the application has failed in the middle of a batch. Consistent reads must not see such a state.
+    /// Whether the application has failed in the middle of a batch. Consistent reads must not see such a
+    /// state.
     pub const fn is_torn(&self) -> bool {
         self.is_torn
     }
@@ -92,10 +94,12 @@ impl<A: Application> State<A> {
         &self.rules
     }
 
-    /// Applies a decree's time, version and skipped commands to the state, before the decree's batch is applied.
+    /// Applies a decree's time, version and skipped commands to the state, before the decree's batch is
+    /// applied.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
         if head.time < self.time {
-            // Setting the time back shifts the clock by which idempotency keys expire, so the table of keys in the store must be rewritten.
+            // Setting the time back shifts the clock by which idempotency keys expire, so the table of keys
+            // in the store must be rewritten.
             if let Some((notebook, _)) = &mut self.notebook {
                 notebook.rewrite();
             }
@@ -144,12 +148,14 @@ impl<A: Application> State<A> {
         })
     }
 
-    /// The result of comparing a state on disk with the digests in the log. The next batch writes this result to the store.
+    /// The result of comparing a state on disk with the digests in the log. The next batch writes this result
+    /// to the store.
     pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
         self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
     }
 
-    /// Writes `record`, a digest from the log that matches the current state, to the store's metadata. Does nothing for a state in memory.
+    /// Writes `record`, a digest from the log that matches the current state, to the store's metadata. Does
+    /// nothing for a state in memory.
     pub(super) fn store_covering(
         &mut self,
         record: DigestRecord,
@@ -181,7 +187,8 @@ impl<A: Application> State<A> {
         read_position(&|key| store.note(key)).map(Some)
     }
 
-    /// Loads a checkpoint at this position, and returns its table of clients. Without a checkpoint, a state on disk stays as it is.
+    /// Loads a checkpoint at this position, and returns its table of clients. Without a checkpoint, a state
+    /// on disk stays as it is.
     pub(super) fn load(
         &mut self,
         from: Option<&mut dyn Read>,
@@ -194,7 +201,8 @@ impl<A: Application> State<A> {
         self.decree = position.decree;
         if let Some(from) = from {
             (self.rules, clients, self.time) = load_head_as(own_version, from)?;
-            // Mark the store as loading first, so that `read_position` recognizes the partial state if the load crashes.
+            // Mark the store as loading first, so that `read_position` recognizes the partial state if the
+            // load crashes.
             let mut notebook = Notebook::default();
             let loading =
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);

@@ -1,7 +1,8 @@
-//! The streams of an application's `save` and `load`. They fail when the replica ends, so that a shutdown does not wait for a whole save or
-//! load.
+//! The streams of an application's `save` and `load`. They fail when the replica ends, so that a shutdown
+//! does not wait for a whole save or load.
 //!
-//! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The `save` or `load` still counts as failed.
+//! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The `save` or
+//! `load` still counts as failed.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -64,15 +65,16 @@ pub(super) struct Saver {
 }
 
 impl Saver {
-    /// Records the result of the application's `save`, so that a caller waiting for a checkpoint gets the error.
+    /// Records the result of the application's `save`, so that a caller waiting for a checkpoint gets the
+    /// error.
     pub(super) fn note(&self, error: Option<&io::Error>) {
         if self.makes_checkpoints {
             *self.service.failed_save.lock() = error.map(|error| format!("`save` fails: {error}"));
         }
     }
 
-    /// Calls the application's `save`, and [remembers](Self::note) whether it failed. A failure of the stream `into` is not blamed on the
-    /// application.
+    /// Calls the application's `save`, and [remembers](Self::note) whether it failed. A failure of the stream
+    /// `into` is not blamed on the application.
     pub(super) fn save(
         &self,
         into: &mut dyn Write,

@@ -1,4 +1,5 @@
-//! The rules of the submitting side: which writes enter the log, which are answered at once, and which are retried.
+//! The rules of the submitting side: which writes enter the log, which are answered at once, and which are
+//! retried.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,12 +12,12 @@ use crate::service_data::clients::MAX_CLIENTS;
 use crate::service_data::{Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
 use crate::shared::{Refused, ServiceState};
 
-/// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor aborted yet. Further
-/// callers wait for a slot.
+/// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor
+/// aborted yet. Further callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
 
-/// Identifies one period of this member's leadership. A pending call checks that the term is unchanged, because the member may have lost
-/// and regained leadership before the call is polled.
+/// Identifies one period of this member's leadership. A pending call checks that the term is unchanged,
+/// because the member may have lost and regained leadership before the call is polled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term(u64);
 
@@ -52,8 +53,8 @@ pub enum TooEarly {
 pub enum Submission<Answer, Call> {
     /// This member is not the leader.
     NotLeader,
-    /// The new leader has not yet executed the requests of earlier leaders. Try again once it has executed them, or is no longer the
-    /// leader.
+    /// The new leader has not yet executed the requests of earlier leaders. Try again once it has executed
+    /// them, or is no longer the leader.
     Recovering,
     /// The request is a duplicate, or may be one, so it is not added to the log.
     Known(Result<Answer, NoAnswer>),
@@ -83,19 +84,20 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Whether [`admit`](Self::admit) would accept a command unchanged, without adding a timestamp. This is the usual case, and needs no
-    /// lock.
+    /// Whether [`admit`](Self::admit) would accept a command unchanged, without adding a timestamp. This is
+    /// the usual case, and needs no lock.
     #[inline]
     pub fn admits_as_it_is(&self, needs: u32, kind: Kind) -> bool {
         needs <= self.version() && !self.keeps_time() && !matches!(kind, Kind::Keyed(_))
     }
 
-    /// Checks that a command may enter the log. `needs` is the version of the set that the command requires. Returns the kind and the time
-    /// for its request. `clocks` reads the wall clock, and the node's monotonic clock.
+    /// Checks that a command may enter the log. `needs` is the version of the set that the command requires.
+    /// Returns the kind and the time for its request. `clocks` reads the wall clock, and the node's monotonic
+    /// clock.
     ///
     /// # Errors
-    /// When the command may not enter the log yet. The set's version never decreases, so a command that passes this check is still valid
-    /// when it reaches the log [V7-53].
+    /// When the command may not enter the log yet. The set's version never decreases, so a command that
+    /// passes this check is still valid when it reaches the log [V7-53].
     pub fn admit(
         &self,
         (needs, kind): (u32, Kind),
@@ -141,13 +143,15 @@ impl<A: Application> Core<A> {
         super::state::fingerprint_of::<A>(self.traits)(command)
     }
 
-    /// Calls `submit` if this [`Kind::Numbered`] request may be proposed. The request is identified by its id and
-    /// [`fingerprint`](Self::fingerprint). The caller must hold one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of
-    /// [`end_term`](Self::end_term) is pending, because the core is then still in an earlier term.
+    /// Calls `submit` if this [`Kind::Numbered`] request may be proposed. The request is identified by its id
+    /// and [`fingerprint`](Self::fingerprint). The caller must hold one of the [`NUMBERED_SLOTS`].
+    /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core is
+    /// then still in an earlier term.
     ///
-    /// The leader must not propose a retry from an evicted client, because every release would execute it again. If the original request
-    /// was executed here, `clients` detects the retry. Otherwise the original is still pending and holds a slot. The slot limit then
-    /// ensures that the client is not evicted before the retry is executed.
+    /// The leader must not propose a retry from an evicted client, because every release would execute it
+    /// again. If the original request was executed here, `clients` detects the retry. Otherwise the original
+    /// is still pending and holds a slot. The slot limit then ensures that the client is not evicted before
+    /// the retry is executed.
     pub fn submit_numbered<Call>(
         &self,
         (id, fingerprint): (RequestId, Fingerprint),
@@ -167,11 +171,13 @@ impl<A: Application> Core<A> {
             .map_or_else(|| Submission::Submitted(submit()), Submission::Known)
     }
 
-    /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all attempts.
+    /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all
+    /// attempts.
     ///
     /// # Errors
-    /// When the client was evicted from the table of clients. That must be checked here as well as in execution, because the members may
-    /// disagree on which clients were evicted before the first request of [`Kind::Checked`].
+    /// When the client was evicted from the table of clients. That must be checked here as well as in
+    /// execution, because the members may disagree on which clients were evicted before the first request of
+    /// [`Kind::Checked`].
     pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
         if let Kind::Checked(id) = kind {
             forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
@@ -190,8 +196,8 @@ impl Kind {
 /// Why one attempt of a forwarded write has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The local replica aborted the write before any leader accepted it, for instance because the replica restarts within the same
-    /// process.
+    /// The local replica aborted the write before any leader accepted it, for instance because the replica
+    /// restarts within the same process.
     NotTaken,
     /// The write was refused, for example because the queue is full. It will never be executed.
     Refused,
@@ -237,7 +243,8 @@ impl Retries {
         self.timeout.saturating_sub(elapsed)
     }
 
-    /// Decides what to do after a failed attempt to forward a write. `elapsed` is the time since the write began.
+    /// Decides what to do after a failed attempt to forward a write. `elapsed` is the time since the write
+    /// began.
     pub fn failed(&mut self, failure: Failure, elapsed: Duration) -> Next {
         let has_time = elapsed < self.timeout;
         match failure {
@@ -278,8 +285,8 @@ mod tests {
         fn as_store(&mut self) -> Option<&mut dyn Store> { None }
     }
 
-    /// One of three members is down, so a slow clock stamps the request. The key must survive the jump of the set's time when that member
-    /// returns [V7-62].
+    /// One of three members is down, so a slow clock stamps the request. The key must survive the jump of the
+    /// set's time when that member returns [V7-62].
     #[test]
     fn a_key_counts_its_retention_from_the_latest_clock() {
         const MINUTE: u64 = 60_000_000;

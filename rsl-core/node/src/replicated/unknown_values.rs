@@ -15,7 +15,8 @@ thread_local! {
     static NAMES: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Reports that the `load` on this thread has met a saved value without a field, whether it then fails or not.
+/// Reports that the `load` on this thread has met a saved value without a field, whether it then fails or
+/// not.
 pub fn note_unknown_value(name: &str) {
     let _ = NAMES.try_with(|names| {
         let mut names = names.borrow_mut();

@@ -1,7 +1,8 @@
 //! Deduplicates numbered requests by remembering each client's last request.
 //!
-//! All releases must agree on which logged requests are executed. So [`Clients::find`], [`Forgotten`] and the two limits on clients must
-//! never change. The rest of this file affects only the replies, and which requests a leader proposes.
+//! All releases must agree on which logged requests are executed. So [`Clients::find`], [`Forgotten`] and the
+//! two limits on clients must never change. The rest of this file affects only the replies, and which
+//! requests a leader proposes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -28,11 +29,11 @@ const KEY_WITH_REQUEST_RECORD: u64 = u64::MAX - 2;
 const MAGIC: &[u8; 8] = b"RSLAPP01";
 /// Replaces `MAGIC` in a checkpoint that lists the evicted clients after the remembered clients.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
-/// Begins the checkpoint section that holds the time of the set and `Clients::earlier`, if either exists. This section precedes `MAGIC` or
-/// `MAGIC_FORGOTTEN`.
+/// Begins the checkpoint section that holds the time of the set and `Clients::earlier`, if either exists.
+/// This section precedes `MAGIC` or `MAGIC_FORGOTTEN`.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
-/// Begins the checkpoint section with the idempotency keys, if the set has ever had such a key. This section precedes the time and the
-/// clients.
+/// Begins the checkpoint section with the idempotency keys, if the set has ever had such a key. This section
+/// precedes the time and the clients.
 const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
 /// Replaces `MAGIC_KEYS` if any key has ever had a [`RequestHash`].
 const MAGIC_KEYS_WITH_REQUESTS: &[u8; 8] = b"RSLAPP07";
@@ -41,11 +42,14 @@ const MAGIC_KEYS_WITH_REQUESTS: &[u8; 8] = b"RSLAPP07";
 struct Client {
     /// The number of the client's last request.
     number: u64,
-    /// The encoded answer to the client's last request. `None` if the answer cannot be encoded, or was dropped.
+    /// The encoded answer to the client's last request. `None` if the answer cannot be encoded, or was
+    /// dropped.
     answer: Option<Box<[u8]>>,
-    /// The fingerprint of the last request's command. `None` if this client's entry was saved by an earlier release.
+    /// The fingerprint of the last request's command. `None` if this client's entry was saved by an earlier
+    /// release.
     fingerprint: Option<Fingerprint>,
-    /// The value of the counter `Clients::requests` at the client's last request. It orders the clients by last use.
+    /// The value of the counter `Clients::requests` at the client's last request. It orders the clients by
+    /// last use.
     used: u64,
 }
 
@@ -66,8 +70,9 @@ pub struct Clients {
     /// No answer bytes are kept for clients whose `used` is below this value.
     answers_from: u64,
     forgotten: Forgotten,
-    /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on this field, because it can
-    /// differ between members: an earlier release's checkpoint leaves it incomplete.
+    /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on
+    /// this field, because it can differ between members: an earlier release's checkpoint leaves it
+    /// incomplete.
     earlier: Option<Forgotten>,
     pub(crate) keys: Keys,
 }
@@ -77,8 +82,8 @@ pub struct Clients {
 struct Forgotten {
     /// The last request number of each evicted client, if that number is above `floor`.
     last: BTreeMap<u64, u64>,
-    /// An upper bound for the request numbers of evicted clients that are missing from `last`. The bound also applies to new clients,
-    /// because they cannot be told apart from those evicted clients.
+    /// An upper bound for the request numbers of evicted clients that are missing from `last`. The bound also
+    /// applies to new clients, because they cannot be told apart from those evicted clients.
     floor: Option<u64>,
 }
 
@@ -92,7 +97,8 @@ impl Forgotten {
             self.last.insert(client, number);
         }
         if self.last.len() > MAX_FORGOTTEN {
-            // Drop the half of the clients with the lowest request numbers. That keeps `floor` low, and makes this clean-up rare.
+            // Drop the half of the clients with the lowest request numbers. That keeps `floor` low, and makes
+            // this clean-up rare.
             let mut numbers: Vec<u64> = self.last.values().copied().collect();
             let floor = *numbers.select_nth_unstable(MAX_FORGOTTEN / 2).1;
             self.last.retain(|_, number| *number > floor);
@@ -143,7 +149,8 @@ pub(crate) enum Known<'a> {
 }
 
 impl Clients {
-    /// Decides whether a request in the log is executed. A request from a client that was evicted from the table counts as new.
+    /// Decides whether a request in the log is executed. A request from a client that was evicted from the
+    /// table counts as new.
     pub(crate) fn find(&self, client: u64, number: u64) -> Known<'_> {
         match self.clients.get(&client) {
             Some(known) if known.number == number => Known::Answered(known.answer.as_deref()),
@@ -163,8 +170,8 @@ impl Clients {
         self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
     }
 
-    /// Reads one client record. If two consecutive records have the same client and number, the first holds the
-    /// fingerprint, and the second the answer.
+    /// Reads one client record. If two consecutive records have the same client and number, the first holds
+    /// the fingerprint, and the second the answer.
     pub(crate) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let client = from.read_u64::<LE>()?;
         let number = from.read_u64::<LE>()?;
@@ -175,7 +182,8 @@ impl Clients {
             let request = read_request_hash(from)?;
             return self.read_key([client, number], Some(request), from);
         }
-        // A stored answer may exceed `MAX_ANSWER_BYTES`. Keeping one byte more than that limit is enough to detect such an answer.
+        // A stored answer may exceed `MAX_ANSWER_BYTES`. Keeping one byte more than that limit is enough to
+        // detect such an answer.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
         let fingerprint = match self.find(client, number) {
             Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes).map(Into::into),
@@ -207,25 +215,26 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns the highest request number that `client` may have used before it was evicted. Returns `None` if the client is still in the
-    /// table.
+    /// Returns the highest request number that `client` may have used before it was evicted. Returns `None`
+    /// if the client is still in the table.
     pub(crate) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
         if self.clients.contains_key(&client) { None } else { self.forgotten.up_to(client).max(earlier) }
     }
 
-    /// Starts tracking evicted clients in a way that is identical at all members. Returns false if that tracking has already started.
+    /// Starts tracking evicted clients in a way that is identical at all members. Returns false if that
+    /// tracking has already started.
     pub(crate) fn begin_checking(&mut self) -> bool {
         let is_first = self.earlier.is_none();
         self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but considers only the clients that were evicted since `begin_checking`. All
-    /// members agree on those evictions.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but considers only the clients that were evicted
+    /// since `begin_checking`. All members agree on those evictions.
     ///
-    /// Execution checks a request against this bound even if the leader has checked it already, because the client may have been evicted in
-    /// between.
+    /// Execution checks a request against this bound even if the leader has checked it already, because the
+    /// client may have been evicted in between.
     pub(crate) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         if self.earlier.is_some() && !self.clients.contains_key(&client) {
             self.forgotten.up_to(client)
@@ -261,7 +270,8 @@ impl Clients {
         }
     }
 
-    /// Writes the table of clients, the idempotency keys and `time`. In a checkpoint, they precede the application's state.
+    /// Writes the table of clients, the idempotency keys and `time`. In a checkpoint, they precede the
+    /// application's state.
     pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_on() {
             into.write_all(if self.keys.has_requests() { MAGIC_KEYS_WITH_REQUESTS } else { MAGIC_KEYS })?;
@@ -275,8 +285,8 @@ impl Clients {
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
-        // No release reads more than `MAX_CLIENTS` entries from this table, and a client's fingerprint needs an entry in addition to its
-        // answer. So the oldest fingerprints may have to be left out.
+        // No release reads more than `MAX_CLIENTS` entries from this table, and a client's fingerprint needs
+        // an entry in addition to its answer. So the oldest fingerprints may have to be left out.
         let fingerprints = self.clients.values().filter(|known| known.fingerprint.is_some()).count();
         let mut left_out = (self.clients.len() + fingerprints).saturating_sub(MAX_CLIENTS);
         into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
@@ -294,7 +304,8 @@ impl Clients {
         if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
 
-    /// Reads the table of clients and the time of the set from the beginning of a checkpoint. The application's state follows them.
+    /// Reads the table of clients and the time of the set from the beginning of a checkpoint. The
+    /// application's state follows them.
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let mut magic = [0; 8];
         let mut clients = Clients::default();
@@ -324,8 +335,8 @@ impl Clients {
     }
 }
 
-/// Writes the command's fingerprint, if any, and then its answer, each preceded by the request id. An earlier release reads both as answers
-/// to that request, and keeps the second.
+/// Writes the command's fingerprint, if any, and then its answer, each preceded by the request id. An earlier
+/// release reads both as answers to that request, and keeps the second.
 pub(crate) fn write_records(
     id: RequestId,
     fingerprint: Option<u64>,
@@ -340,7 +351,8 @@ pub(crate) fn write_records(
     Ok(())
 }
 
-/// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the key's request.
+/// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the
+/// key's request.
 pub(crate) fn write_key(
     (Key { hash: [first, second], retention, memory, request, .. }, fingerprint): (Key, u64),
     time: Time,
@@ -413,7 +425,8 @@ mod tests {
         );
     }
 
-    /// Memory is bounded, and the state after loading is the one that was saved, down to who is forgotten next.
+    /// Memory is bounded, and the state after loading is the one that was saved, down to who is forgotten
+    /// next.
     #[test]
     fn silent_clients_are_forgotten() {
         let mut clients = Clients::default();
@@ -529,7 +542,8 @@ mod tests {
         assert_eq!(clients.find(100, 1), Known::Answered(Some(&[])));
     }
 
-    /// However many clients are forgotten, no number that one of them has used counts as new, also after loading.
+    /// However many clients are forgotten, no number that one of them has used counts as new, also after
+    /// loading.
     #[test]
     fn forgotten_numbers_stay_covered() {
         let mut clients = Clients::default();

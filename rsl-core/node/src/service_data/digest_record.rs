@@ -5,11 +5,13 @@ use crate::types::Decree;
 /// Why a digest is in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Basis {
-    /// A majority of the voters has this digest, and no running voter with an older build has a different digest.
+    /// A majority of the voters has this digest, and no running voter with an older build has a different
+    /// digest.
     #[default]
     Majority,
-    /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees with it. Neither digest is
-    /// declared correct, but members with newer builds report that they are not ready.
+    /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees
+    /// with it. Neither digest is declared correct, but members with newer builds report that they are not
+    /// ready.
     OlderBuild(u32),
     /// The digest comes from the member whose state an operator has chosen as correct.
     Operator,
@@ -22,7 +24,8 @@ pub struct DigestRecord {
     pub decree: Decree,
     /// The digest.
     pub digest: u64,
-    /// The oldest version of the service that computes this digest, or the version of the set if that is higher.
+    /// The oldest version of the service that computes this digest, or the version of the set if that is
+    /// higher.
     pub since: u32,
     /// See [`Traits::digest_scheme`](crate::replicated::Traits::digest_scheme).
     pub scheme: u32,
@@ -31,8 +34,8 @@ pub struct DigestRecord {
 }
 
 impl DigestRecord {
-    /// The length of the short encoding of a `DigestRecord`, which release 1.1.0 can read. It is used if `basis` is `Basis::Majority` and
-    /// `scheme` is 0.
+    /// The length of the short encoding of a `DigestRecord`, which release 1.1.0 can read. It is used if
+    /// `basis` is `Basis::Majority` and `scheme` is 0.
     const SHORT: usize = 20;
 
     pub(crate) fn encode(self) -> Vec<u8> {

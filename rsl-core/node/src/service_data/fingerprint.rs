@@ -5,16 +5,19 @@ use rsl_core_protocol::wire::checksum;
 /// JSON that is nested deeper than this is treated as plain bytes.
 const MAX_DEPTH: usize = 128;
 
-/// The hashes of a command. A comparison may miss a difference between two commands, but never reports a false difference.
+/// The hashes of a command. A comparison may miss a difference between two commands, but never reports a
+/// false difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields of this struct.
+    /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields of
+    /// this struct.
     pub(crate) stored: u64,
-    /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a saved state.
+    /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a
+    /// saved state.
     loose: Option<u32>,
     fields: Fields,
-    /// True if the same command may have another encoding with a different `stored` hash. For example, the order of a JSON array may vary,
-    /// or a later build may add an empty field.
+    /// True if the same command may have another encoding with a different `stored` hash. For example, the
+    /// order of a JSON array may vary, or a later build may add an empty field.
     has_other_forms: bool,
 }
 
@@ -23,7 +26,8 @@ pub struct Fingerprint {
 struct Fields {
     /// A bit set: each field name sets one bit, chosen by its hash.
     names: u64,
-    /// A bit set: each non-empty string, number or literal sets one bit, chosen by a hash of the value and its field name.
+    /// A bit set: each non-empty string, number or literal sets one bit, chosen by a hash of the value and
+    /// its field name.
     values: u64,
 }
 
@@ -48,11 +52,13 @@ impl Fingerprint {
         Fingerprint { stored, loose: Some((loose >> 32) as u32), fields: Fields::default(), has_other_forms }
     }
 
-    /// Computes the fingerprint of a command. The command is hashed as JSON if possible, and otherwise as plain bytes.
+    /// Computes the fingerprint of a command. The command is hashed as JSON if possible, and otherwise as
+    /// plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
         let stored = fingerprint(command);
-        // An encoded `Option` has the byte 1 before its value, so skip that byte to find the JSON. The `stored` hash treats such a command
-        // as plain bytes, and therefore depends on the order of the fields.
+        // An encoded `Option` has the byte 1 before its value, so skip that byte to find the JSON. The
+        // `stored` hash treats such a command as plain bytes, and therefore depends on the order of the
+        // fields.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
             Some((loose, fields, has_other_forms)) => Fingerprint {
@@ -100,8 +106,9 @@ struct Open {
     name: Option<u64>,
 }
 
-/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`. Also returns a summary of the fields, and says
-/// whether the hash has left anything out. `None` if the brackets and quotes do not match.
+/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`. Also returns a
+/// summary of the fields, and says whether the hash has left anything out. `None` if the brackets and quotes
+/// do not match.
 fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
     let mut open = Vec::<Open>::new();
     let mut rest = json;
@@ -163,8 +170,8 @@ fn token_length(json: &[u8]) -> Option<usize> {
     text.iter().position(is_end).map(|length| length + 2)
 }
 
-/// A hash of a command. In JSON the order of an object's members does not count, because another process may write a map in another order.
-/// Checkpoints store the hash, so this function must never change.
+/// A hash of a command. In JSON the order of an object's members does not count, because another process may
+/// write a map in another order. Checkpoints store the hash, so this function must never change.
 fn fingerprint(command: &[u8]) -> u64 {
     let as_json = matches!(command.first(), Some(b'{' | b'[')).then(|| of_json(command.trim_ascii_end()));
     as_json.flatten().unwrap_or_else(|| checksum(command))
@@ -177,7 +184,8 @@ const fn mix(hash: u64, more: u64) -> u64 {
 
 /// Hashes JSON. `None` unless the brackets and quotes match.
 fn of_json(json: &[u8]) -> Option<u64> {
-    // For each open JSON object: the hash of the input before the object, and the sum of its fields' hashes so far. `None` for an array.
+    // For each open JSON object: the hash of the input before the object, and the sum of its fields' hashes
+    // so far. `None` for an array.
     let mut open: Vec<Option<(u64, u64)>> = Vec::new();
     let mut hash = 0;
     let mut is_text = false;

@@ -1,8 +1,8 @@
-//! Remembers the idempotency keys of recent requests, so that a request that is repeated within its key's retention period is executed only
-//! once [V7-62].
+//! Remembers the idempotency keys of recent requests, so that a request that is repeated within its key's
+//! retention period is executed only once [V7-62].
 //!
-//! Given the same log, every release must execute the same requests, so [`Keys::find`] must never change. Its decision does not depend on
-//! the answers, whose bytes may differ between the builds of a service.
+//! Given the same log, every release must execute the same requests, so [`Keys::find`] must never change. Its
+//! decision does not depend on the answers, whose bytes may differ between the builds of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -13,7 +13,8 @@ use rsl_core_protocol::wire::Announcement;
 use super::clients::{read_bytes, write_bytes};
 use super::{Fingerprint, Key, NoAnswer, RequestHash, Time};
 
-/// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved for the answers.
+/// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved
+/// for the answers.
 pub const KEY_COST: u64 = 256;
 
 type Hash = [u64; 2];
@@ -26,11 +27,13 @@ impl Key {
         if self.request.is_some() { Announcement::REQUEST_HASHES } else { Announcement::KEYS }
     }
 
-    /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the request's timestamp, `latest` is the
-    /// latest plausible time, and `of_set` is the time of the set. The request counts as written at `latest`.
+    /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the
+    /// request's timestamp, `latest` is the latest plausible time, and `of_set` is the time of the set. The
+    /// request counts as written at `latest`.
     ///
-    /// Every release measures retention by the time of the set, which jumps forward when a majority has correct clocks again. So the
-    /// retention is extended by the amount that the time of the set may be behind.
+    /// Every release measures retention by the time of the set, which jumps forward when a majority has
+    /// correct clocks again. So the retention is extended by the amount that the time of the set may be
+    /// behind.
     pub(crate) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
         let start = of_set.min(latest).max(written);
         Key {
@@ -69,11 +72,11 @@ pub(crate) struct Keys {
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
     answer_bytes: u64,
-    /// How many microseconds the key table's clock is ahead of the time of the set. The two differ once an operator has set the time of the
-    /// set back.
+    /// How many microseconds the key table's clock is ahead of the time of the set. The two differ once an
+    /// operator has set the time of the set back.
     ahead: u64,
-    /// True once the set has applied a request with an idempotency key. From then on, a member with an earlier release cannot apply the
-    /// set's log.
+    /// True once the set has applied a request with an idempotency key. From then on, a member with an
+    /// earlier release cannot apply the set's log.
     is_on: bool,
     /// True once the set has applied a request with a [`RequestHash`]. Until then, the table is saved in the
     /// format that release 1.2.0 reads.
@@ -102,15 +105,16 @@ impl Keys {
         time.0.saturating_add(self.ahead)
     }
 
-    /// Adjusts the table when the time of the set is moved back by `by` microseconds. Each idempotency key keeps its remaining lifetime.
+    /// Adjusts the table when the time of the set is moved back by `by` microseconds. Each idempotency key
+    /// keeps its remaining lifetime.
     pub(crate) const fn turn_back(&mut self, by: u64) {
         if self.is_on {
             self.ahead = self.ahead.saturating_add(by);
         }
     }
 
-    /// Returns `None` if the request must be applied, and otherwise its stored answer or an error. `written` is the request's timestamp,
-    /// and `time` is the time of its batch.
+    /// Returns `None` if the request must be applied, and otherwise its stored answer or an error. `written`
+    /// is the request's timestamp, and `time` is the time of its batch.
     pub(crate) fn find(
         &self,
         (key, fingerprint): (Key, Fingerprint),
@@ -138,8 +142,8 @@ impl Keys {
         ended.take(excess).count() < excess
     }
 
-    /// Stores the key and the answer of a new request, and drops the expired keys. [`find`](Self::find) must have returned `None` for the
-    /// request.
+    /// Stores the key and the answer of a new request, and drops the expired keys. [`find`](Self::find) must
+    /// have returned `None` for the request.
     pub(crate) fn remember(
         &mut self,
         (key, fingerprint): (Key, Fingerprint),

@@ -1,5 +1,5 @@
-//! The log format of a `Replicated` request: a kind byte, an optional timestamp, a client id and request number if the
-//! kind has them, and the command.
+//! The log format of a `Replicated` request: a kind byte, an optional timestamp, a client id and request
+//! number if the kind has them, and the command.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,16 +19,18 @@ const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
 const KEYED_WITH_REQUEST: u8 = 8;
-/// A request of kind `ALARM` that holds one of these markers instead of a command asks the members to compute a digest. An earlier release
-/// ignores the marker.
+/// A request of kind `ALARM` that holds one of these markers instead of a command asks the members to compute
+/// a digest. An earlier release ignores the marker.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
-/// A request of kind `ALARM` that holds this prefix and a position orders the members to skip the command at that position.
+/// A request of kind `ALARM` that holds this prefix and a position orders the members to skip the command at
+/// that position.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// A request of kind `ALARM` with this prefix holds a `DigestRecord`. Release 1.1.0 reads only the short encoding of a `DigestRecord`, and
-/// treats the long encoding as a plain alarm.
+/// A request of kind `ALARM` with this prefix holds a `DigestRecord`. Release 1.1.0 reads only the short
+/// encoding of a `DigestRecord`, and treats the long encoding as a plain alarm.
 const DIGEST: &[u8] = b"RSLAGREE";
-/// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no check for unknown fields.
+/// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no
+/// check for unknown fields.
 const READABLE: &[u8] = b"RSLKNOWN";
 /// A command that ends with this byte must be checked for unknown fields [V7-53].
 const SEAL: u8 = b' ';
@@ -40,9 +42,9 @@ const TIMED: u8 = 0x80;
 pub struct RequestId {
     /// The client's id. Each client must choose a unique number, for instance a random one.
     pub client: u64,
-    /// The request's sequence number, which must increase with each request of the client. Only the answer to the client's last request is
-    /// kept. If a set may see more than a million clients in total, each client should start numbering at the current time in microseconds;
-    /// see `Replicated::write_once`.
+    /// The request's sequence number, which must increase with each request of the client. Only the answer to
+    /// the client's last request is kept. If a set may see more than a million clients in total, each client
+    /// should start numbering at the current time in microseconds; see `Replicated::write_once`.
     pub number: u64,
 }
 
@@ -50,8 +52,8 @@ pub struct RequestId {
 /// kept whole, because a client that found a collision would get one request's answer for another.
 pub type RequestHash = [u8; 32];
 
-/// The idempotency key of a request. The request also carries the retention period and the memory limit, so all members treat the key alike
-/// even if their settings differ.
+/// The idempotency key of a request. The request also carries the retention period and the memory limit, so
+/// all members treat the key alike even if their settings differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     /// A hash of the idempotency key that the client has chosen.
@@ -60,8 +62,9 @@ pub struct Key {
     pub retention: u64,
     /// The memory limit, in bytes, for all idempotency keys and their answers.
     pub memory: u64,
-    /// An offset in microseconds that converts the request's timestamp to the clock of the key table, to compute the request's age. The
-    /// submitter estimates it. It is nonzero after an operator has set the time back, and while timestamps come from a slow clock.
+    /// An offset in microseconds that converts the request's timestamp to the clock of the key table, to
+    /// compute the request's age. The submitter estimates it. It is nonzero after an operator has set the
+    /// time back, and while timestamps come from a slow clock.
     pub turned_back: u64,
     /// What a repeat must match. `None` for `write_with_key`, which compares the commands instead.
     pub request: Option<RequestHash>,
@@ -82,7 +85,8 @@ impl Time {
         Time(u64::try_from(time.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX))
     }
 
-    /// Returns the time of the batch in the given log entry. `self` must be the time of the previous batch. Malformed requests are ignored.
+    /// Returns the time of the batch in the given log entry. `self` must be the time of the previous batch.
+    /// Malformed requests are ignored.
     #[must_use]
     pub fn after(self, vote: &Vote) -> Time {
         Head::of(vote, self).time
@@ -94,7 +98,8 @@ impl Time {
     }
 }
 
-/// The functions with which the tools read and write timestamps, without knowing the formats of requests and states.
+/// The functions with which the tools read and write timestamps, without knowing the formats of requests and
+/// states.
 pub const TIMEKEEPING: Timekeeping = Timekeeping {
     of_state: |state| super::load_head(state).ok().map(|(_, _, time)| time.0),
     after: |time, vote| Time(time).after(vote).0,
@@ -107,11 +112,14 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
 pub enum Kind {
     /// A command without duplicate detection. It is applied each time that it appears in the log.
     Command,
-    /// A command that is applied at most once. The leader does not propose it if the client was evicted from the table of clients.
+    /// A command that is applied at most once. The leader does not propose it if the client was evicted from
+    /// the table of clients.
     Numbered(RequestId),
-    /// Like `Numbered`, but any member may submit it. Execution checks whether the client was evicted from the table of clients.
+    /// Like `Numbered`, but any member may submit it. Execution checks whether the client was evicted from
+    /// the table of clients.
     Checked(RequestId),
-    /// A command with an idempotency key. Duplicates are not applied until the key expires. The request always has a timestamp.
+    /// A command with an idempotency key. Duplicates are not applied until the key expires. The request
+    /// always has a timestamp.
     Keyed(Key),
     /// Every member takes a checkpoint after this request's decree.
     Checkpoint,
@@ -122,17 +130,18 @@ pub enum Kind {
         /// An operator or a member waits for the digest, so no member skips it to save time.
         is_demanded: bool,
     },
-    /// Raises the set's service version to this value, starting with this decree. Has no effect if the set's version is already higher.
+    /// Raises the set's service version to this value, starting with this decree. Has no effect if the set's
+    /// version is already higher.
     Version(u32),
     /// The request's time replaces the time of the set, even if it is earlier.
     ResetTime,
-    /// Tells the members to skip the command at this earlier position. Members read ahead in the log, so that they see this request before
-    /// they apply that command.
+    /// Tells the members to skip the command at this earlier position. Members read ahead in the log, so that
+    /// they see this request before they apply that command.
     Skip(Position),
     /// Records the digest that members have computed after an earlier decree.
     Digest(DigestRecord),
-    /// Declares that the commands up to this decree need no check for unknown fields. A service with a digest does not use this request,
-    /// because each digest in the log has the same effect.
+    /// Declares that the commands up to this decree need no check for unknown fields. A service with a digest
+    /// does not use this request, because each digest in the log has the same effect.
     Readable(Decree),
 }
 
@@ -142,7 +151,8 @@ pub(crate) struct Head {
     pub(crate) time: Time,
     /// The highest service version that any `Kind::Version` request in the entry sets.
     pub(crate) version: u32,
-    /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save time.
+    /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save
+    /// time.
     pub(crate) check: Option<bool>,
     /// True if at least one request is of kind `Digest` or `Readable`.
     pub(crate) has_records: bool,
@@ -223,7 +233,8 @@ impl Kind {
         }
     }
 
-    /// The kind of the request, if it concerns an earlier decree: `Skip`, `Digest` or `Readable`. Returns quickly for all other requests.
+    /// The kind of the request, if it concerns an earlier decree: `Skip`, `Digest` or `Readable`. Returns
+    /// quickly for all other requests.
     #[inline]
     pub(crate) fn about_the_past(request: &[u8]) -> Option<Kind> {
         let rest = request.strip_prefix(&[ALARM])?;
@@ -236,7 +247,8 @@ impl Kind {
         }
     }
 
-    /// If this is a `Skip` request, returns the position of the command to skip. Returns `None` quickly for all other requests.
+    /// If this is a `Skip` request, returns the position of the command to skip. Returns `None` quickly for
+    /// all other requests.
     #[inline]
     pub(crate) fn skip_in(request: &[u8]) -> Option<Position> {
         let (decree, index) = request.strip_prefix(&[ALARM])?.strip_prefix(SKIP)?.split_first_chunk()?;
@@ -329,7 +341,8 @@ impl Request<'_> {
         Ok(Request { kind, time, command: rest })
     }
 
-    /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than diverge from the other members.
+    /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than
+    /// diverge from the other members.
     #[inline]
     pub(crate) fn read(bytes: &[u8]) -> Request<'_> {
         Request::parse(bytes).unwrap_or_else(|error| panic!("{error}"))

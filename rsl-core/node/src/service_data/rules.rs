@@ -1,4 +1,5 @@
-//! The service version that a set uses, and the commands that the set has skipped. Both are part of the replicated state.
+//! The service version that a set uses, and the commands that the set has skipped. Both are part of the
+//! replicated state.
 
 use std::io::{self, Read, Write};
 
@@ -8,8 +9,8 @@ use rsl_core_storage::SAVED_BY;
 
 use super::{Clients, Position, Time};
 
-/// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is left out if the `Rules` have
-/// their default value, so that earlier releases can read the checkpoint.
+/// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is
+/// left out if the `Rules` have their default value, so that earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.
@@ -35,8 +36,8 @@ impl Rules {
         })
     }
 
-    /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version. Older builds then refuse to
-    /// load the state.
+    /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version.
+    /// Older builds then refuse to load the state.
     pub(crate) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
         if build > self.version {
             into.write_all(SAVED_BY)?;
@@ -45,8 +46,8 @@ impl Rules {
         self.save(into)
     }
 
-    /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is this build's
-    /// version of the service.
+    /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is
+    /// this build's version of the service.
     fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
         let mut first = vec![0; MAGIC.len()];
         let mut rules = Rules::default();
@@ -84,7 +85,8 @@ pub(crate) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules
     Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
 }
 
-/// The version of the build that has saved this state, if that version was higher than the set's at the time. Otherwise 0.
+/// The version of the build that has saved this state, if that version was higher than the set's at the time.
+/// Otherwise 0.
 pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
     let mut first = Vec::new();
     from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;

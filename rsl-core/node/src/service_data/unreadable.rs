@@ -5,8 +5,8 @@
 pub const UNREADABLE_COMMAND: &str =
     "a command that another version of the service has written cannot be read";
 
-/// The advice for the operator, if `why` says that a command cannot be decoded. Its writer may have applied and
-/// acknowledged that command, so the advice for a poison command would lose data.
+/// The advice for the operator, if `why` says that a command cannot be decoded. Its writer may have applied
+/// and acknowledged that command, so the advice for a poison command would lose data.
 #[must_use]
 pub fn cure_of_unreadable(why: &str) -> Option<&'static str> {
     why.contains(UNREADABLE_COMMAND).then_some(

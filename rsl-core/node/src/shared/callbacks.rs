@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// The maximum tracked depth of nested callbacks. Callbacks nest when a callback starts, replays or unloads another replica. Beyond this
-/// depth, the thread is assumed to be inside a callback of every replica.
+/// The maximum tracked depth of nested callbacks. Callbacks nest when a callback starts, replays or unloads
+/// another replica. Beyond this depth, the thread is assumed to be inside a callback of every replica.
 const MOST_NESTED: usize = 16;
 
 // These thread-local variables have no destructor, so they can still be read while the process exits.
@@ -15,9 +15,9 @@ thread_local! {
     static REPLICAS: [Cell<usize>; MOST_NESTED] = const { [const { Cell::new(0) }; MOST_NESTED] };
 }
 
-/// Orders callbacks as section 18 of the protocol specification requires: an exclusive callback overlaps no other
-/// callback that takes the lock, and shared ones overlap each other [PROTO-172]. The API methods of the replica never
-/// take this lock [PROTO-174].
+/// Orders callbacks as section 18 of the protocol specification requires: an exclusive callback overlaps no
+/// other callback that takes the lock, and shared ones overlap each other [PROTO-172]. The API methods of the
+/// replica never take this lock [PROTO-174].
 #[derive(Debug, Default)]
 pub struct CallbackLock {
     lock: RwLock<()>,
@@ -51,7 +51,8 @@ impl CallbackLock {
         (self.lock.read(), self.unlocked())
     }
 
-    /// Marks the thread as being inside a callback, without taking the lock. Used for a callback that may overlap all others.
+    /// Marks the thread as being inside a callback, without taking the lock. Used for a callback that may
+    /// overlap all others.
     pub fn unlocked(&self) -> Inside {
         let depth = DEPTH.replace(DEPTH.get() + 1);
         REPLICAS
@@ -59,7 +60,8 @@ impl CallbackLock {
         Inside(())
     }
 
-    /// Whether the calling thread is inside a callback of this replica, and so must not wait for the replica to stop [API-107].
+    /// Whether the calling thread is inside a callback of this replica, and so must not wait for the replica
+    /// to stop [API-107].
     pub fn is_inside(&self) -> bool {
         let is_own = |replica: &Cell<usize>| replica.get() == Arc::as_ptr(&self.replica).addr();
         REPLICAS.with(|replicas| replicas.get(..DEPTH.get()).is_none_or(|entered| entered.iter().any(is_own)))

@@ -1,23 +1,26 @@
 //! Computes the time that a majority of the members' clocks has reached.
 //!
-//! In every release, the time of the set is the latest timestamp in the log. So a wrong clock must be filtered out when a request is
-//! stamped: no member uses a timestamp that a majority has not reached [V7-51]. While a member is down, that timestamp may come from a slow
-//! clock. Idempotency keys therefore also use an upper bound, the latest plausible time [V7-62].
+//! In every release, the time of the set is the latest timestamp in the log. So a wrong clock must be
+//! filtered out when a request is stamped: no member uses a timestamp that a majority has not
+//! reached [V7-51]. While a member is down, that timestamp may come from a slow clock. Idempotency keys
+//! therefore also use an upper bound, the latest plausible time [V7-62].
 
 use std::time::Duration;
 
 use crate::service_data::Time;
 use crate::types::Instant;
 
-/// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.
+/// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the
+/// other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// A correct wall clock may drift ahead of the monotonic clock by 1/`MAX_GAIN` of the elapsed time. This allows for a monotonic clock that
-/// runs 10 % slow.
+/// A correct wall clock may drift ahead of the monotonic clock by 1/`MAX_GAIN` of the elapsed time. This
+/// allows for a monotonic clock that runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
-/// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of the earliest possible current
-/// time. Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
+/// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of the
+/// earliest possible current time. Trusting a fast clock could keep idempotency keys for years, and trusting
+/// a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
 /// The offset of a wall clock from this replica's monotonic clock, in microseconds.
@@ -39,20 +42,22 @@ impl Offset {
     }
 }
 
-/// A lower and an upper bound derived from the other members' clocks. The majority's time is the local clock, clamped to these bounds.
+/// A lower and an upper bound derived from the other members' clocks. The majority's time is the local clock,
+/// clamped to these bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MajorityClock {
     low: Option<Offset>,
     high: Option<Offset>,
     /// See [`LatestClock`].
     latest: Option<Offset>,
-    /// True if the value was taken from another member's report, because this replica lacks clock readings from a majority.
+    /// True if the value was taken from another member's report, because this replica lacks clock readings
+    /// from a majority.
     pub(crate) is_hearsay: bool,
 }
 
 impl MajorityClock {
-    /// Computes the bounds for the majority's time from the other voters' clocks. The local clock counts as `own` clocks. Returns `None` if
-    /// there are fewer than `quorum` clocks in total.
+    /// Computes the bounds for the majority's time from the other voters' clocks. The local clock counts as
+    /// `own` clocks. Returns `None` if there are fewer than `quorum` clocks in total.
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
@@ -70,7 +75,8 @@ impl MajorityClock {
         MajorityClock { latest, ..self }
     }
 
-    /// Returns the latest time that a majority of the clocks has reached. `own` is the local wall-clock time at `now`.
+    /// Returns the latest time that a majority of the clocks has reached. `own` is the local wall-clock time
+    /// at `now`.
     pub(crate) fn reached(self, own: Time, now: Instant) -> Time {
         let time = self.low.map_or(own, |low| own.max(low.shows(now)));
         self.high.map_or(time, |high| time.min(high.shows(now)))
@@ -81,8 +87,8 @@ impl MajorityClock {
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
     }
 
-    /// Returns the latest plausible wall-clock time at `now`, but no earlier than the request's timestamp, `time`. Returns `None` if no
-    /// clock can be trusted.
+    /// Returns the latest plausible wall-clock time at `now`, but no earlier than the request's timestamp,
+    /// `time`. Returns `None` if no clock can be trusted.
     pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
         let is_later =
             |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
@@ -92,23 +98,24 @@ impl MajorityClock {
 
 /// Finds the latest plausible wall clock among the voters.
 ///
-/// If two clocks differ, either could be wrong. To decide, this type remembers the last time on which a majority agreed, and extrapolates
-/// it with the monotonic clock.
+/// If two clocks differ, either could be wrong. To decide, this type remembers the last time on which a
+/// majority agreed, and extrapolates it with the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct LatestClock {
     agreed: Option<(Offset, Instant)>,
 }
 
 impl LatestClock {
-    /// Returns the clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others` has fewer than `quorum` clocks,
-    /// they may all be slow, so even a non-voting member adds its local clock.
+    /// Returns the clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others`
+    /// has fewer than `quorum` clocks, they may all be slow, so even a non-voting member adds its local
+    /// clock.
     pub(crate) fn clocks(others: &[Offset], (own, as_own): (Offset, usize), quorum: usize) -> Vec<Offset> {
         let count = if others.len() < quorum { as_own.max(1) } else { as_own };
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
-    /// Returns the latest plausible clock, or `None` if the clocks are far apart and it is unknown which is wrong. `clocks` holds the
-    /// voters' known clocks, and `of_set` is the time of the set.
+    /// Returns the latest plausible clock, or `None` if the clocks are far apart and it is unknown which is
+    /// wrong. `clocks` holds the voters' known clocks, and `of_set` is the time of the set.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,
@@ -117,11 +124,12 @@ impl LatestClock {
         now: Instant,
     ) -> Option<Offset> {
         clocks.sort_unstable();
-        // The slowest `quorum` clocks form a majority, so at least one of them is correct. Their maximum is therefore an upper bound for
-        // the true time.
+        // The slowest `quorum` clocks form a majority, so at least one of them is correct. Their maximum is
+        // therefore an upper bound for the true time.
         let latest = *clocks.get(quorum - 1).or(clocks.last())?;
         let earliest = clocks.iter().nth_back(quorum - 1);
-        // An agreement is recorded only if it involves other voters: the local clock always agrees with itself.
+        // An agreement is recorded only if it involves other voters: the local clock always agrees with
+        // itself.
         if quorum > 1 && earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }

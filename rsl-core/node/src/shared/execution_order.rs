@@ -8,7 +8,8 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// While the replica is fetching log entries, it postpones the execution of the newest ones, up to this many bytes.
+/// While the replica is fetching log entries, it postpones the execution of the newest ones, up to this many
+/// bytes.
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -51,11 +52,13 @@ pub enum Step {
         /// When the decree entered the queue.
         since: Instant,
     },
-    /// Give up a decree that cannot be executed. Abort its requests and its membership change, if they were submitted at this replica.
+    /// Give up a decree that cannot be executed. Abort its requests and its membership change, if they were
+    /// submitted at this replica.
     Abandon(Vec<RequestToken>, Option<ChangeToken>),
     /// Read the votes of this range of decrees, both ends included, from the log.
     ReadBack(Decree, Decree),
-    /// Save a checkpoint. The second field is the log entry that follows the checkpoint, if the queue has that entry.
+    /// Save a checkpoint. The second field is the log entry that follows the checkpoint, if the queue has
+    /// that entry.
     Save(SaveRequest, Option<NextVote>),
     /// Call NotifyPrimaryRecovered.
     PrimaryRecovered,
@@ -77,9 +80,11 @@ pub enum NextVote {
 pub enum Due {
     /// The thread performs this step.
     Step(Step),
-    /// The thread copies the state from another member, see [`Executor::state_request`](crate::execution::Executor::state_request).
+    /// The thread copies the state from another member, see
+    /// [`Executor::state_request`](crate::execution::Executor::state_request).
     CopyState,
-    /// Notifications are ready. The execution thread wakes the callback thread, and then asks the queue for work again.
+    /// Notifications are ready. The execution thread wakes the callback thread, and then asks the queue for
+    /// work again.
     Notifications,
     /// The thread waits for a change of the queue.
     Nothing,
@@ -96,9 +101,9 @@ enum Performer {
     Loop,
 }
 
-/// The job queue between the event loop and the application. Jobs run in order, with two exceptions. Checkpoint saves run
-/// first [XFER-33] [XFER-35]. If the replica becomes primary, the application is notified before any further decree is
-/// executed [PROTO-129].
+/// The job queue between the event loop and the application. Jobs run in order, with two exceptions.
+/// Checkpoint saves run first [XFER-33] [XFER-35]. If the replica becomes primary, the application is
+/// notified before any further decree is executed [PROTO-129].
 #[derive(Debug, Default)]
 pub struct ExecutionOrder {
     jobs: VecDeque<Job>,
@@ -113,12 +118,14 @@ pub struct ExecutionOrder {
     saves: Vec<SaveRequest>,
     /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
     is_saving_snapshot: bool,
-    /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or `Release` for that decree.
+    /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or
+    /// `Release` for that decree.
     asked: Option<Decree>,
-    /// Whether execution is paused until this replica's promotion to primary is announced or cancelled [PROTO-129].
+    /// Whether execution is paused until this replica's promotion to primary is announced or
+    /// cancelled [PROTO-129].
     hold: bool,
-    /// True while log entries are being fetched from another member. Execution then stays behind the fetch, because a later entry may say
-    /// that a command in an earlier entry must be skipped [V7-52].
+    /// True while log entries are being fetched from another member. Execution then stays behind the fetch,
+    /// because a later entry may say that a command in an earlier entry must be skipped [V7-52].
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,
@@ -134,8 +141,8 @@ pub struct ExecutionOrder {
     late: Vec<Command>,
     /// The notifications that are due. The callback thread takes them.
     due: Vec<Notification>,
-    /// The numbers of notifications that were queued, that have become due, and that were delivered. Execution waits until all due
-    /// notifications are delivered.
+    /// The numbers of notifications that were queued, that have become due, and that were delivered.
+    /// Execution waits until all due notifications are delivered.
     queued: u64,
     reached: u64,
     delivered: u64,
@@ -148,8 +155,8 @@ impl ExecutionOrder {
         ExecutionOrder { limit, ..ExecutionOrder::default() }
     }
 
-    /// Queues the jobs from one loop iteration, and opens or closes the request queue when the role changes. Returns the number of the last
-    /// notification among these jobs, if there is any.
+    /// Queues the jobs from one loop iteration, and opens or closes the request queue when the role changes.
+    /// Returns the number of the last notification among these jobs, if there is any.
     pub fn submit(
         &mut self,
         state: &NodeState,
@@ -163,7 +170,8 @@ impl ExecutionOrder {
                     assert!(vote.decree() >= self.newest, "decrees are queued in order [PROTO-138]");
                     self.newest = vote.decree();
                     state.progress.add_pending(1);
-                    // The memory limit does not apply to a vote that is not in the log yet, because that vote is in memory anyway.
+                    // The memory limit does not apply to a vote that is not in the log yet, because that vote
+                    // is in memory anyway.
                     let limit = if state.progress.is_logged(vote.decree()) { self.limit } else { u64::MAX };
                     self.push_vote(vote, tokens, change, now, limit);
                 }
@@ -195,8 +203,8 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Handles the loss of the primary role by closing the request queue. Requests that have not reached the engine are aborted too, before
-    /// the application is notified of the demotion [API-80] [API-105].
+    /// Handles the loss of the primary role by closing the request queue. Requests that have not reached the
+    /// engine are aborted too, before the application is notified of the demotion [API-80] [API-105].
     fn demoted(&mut self, state: &NodeState) {
         for abort in aborts(state.request_queue.close(), Refused::NotPrimary) {
             self.notify(abort);
@@ -212,8 +220,8 @@ impl ExecutionOrder {
         self.reads_ahead = yes;
     }
 
-    /// Queues abort notifications for forwarded requests. Returns the sequence number of the last notification, or `None` if there are no
-    /// requests.
+    /// Queues abort notifications for forwarded requests. Returns the sequence number of the last
+    /// notification, or `None` if there are no requests.
     pub fn give_back(&mut self, writes: Vec<(Write, Fate)>) -> Option<u64> {
         let before = self.queued;
         for (write, fate) in writes {
@@ -222,7 +230,8 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Decides what the execution thread does next. The thread calls this after it has finished its last step.
+    /// Decides what the execution thread does next. The thread calls this after it has finished its last
+    /// step.
     pub fn next(&mut self, state: &NodeState) -> Due {
         if self.performer == Performer::Loop {
             return Due::Nothing;
@@ -240,8 +249,8 @@ impl ExecutionOrder {
         assert!(self.bytes == 0 || !self.jobs.is_empty(), "only queued votes count against the limit");
     }
 
-    /// Lets the loop perform the next step, if that step only executes requests on a state in memory and the execution thread is idle. The
-    /// loop must call [`take_back`](Self::take_back) afterwards.
+    /// Lets the loop perform the next step, if that step only executes requests on a state in memory and the
+    /// execution thread is idle. The loop must call [`take_back`](Self::take_back) afterwards.
     pub fn lend(&mut self, state: &NodeState) -> Option<Step> {
         let is_plain =
             matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if vote.reconfiguration().is_none());
@@ -250,8 +259,8 @@ impl ExecutionOrder {
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
             || state.service.execution_record.is_watching()
-            // Do not execute on the event loop while the state is being sent. A transfer without a snapshot blocks execution until the
-            // transfer ends, and the event loop must not block.
+            // Do not execute on the event loop while the state is being sent. A transfer without a snapshot
+            // blocks execution until the transfer ends, and the event loop must not block.
             || state.stored.sending.is_locked()
         {
             return None;
@@ -262,8 +271,8 @@ impl ExecutionOrder {
         Some(step)
     }
 
-    /// Ends a step that the event loop has performed after [`lend`](Self::lend). If the step did not complete, no
-    /// further decree is executed.
+    /// Ends a step that the event loop has performed after [`lend`](Self::lend). If the step did not
+    /// complete, no further decree is executed.
     pub fn take_back(&mut self, is_whole: bool) {
         assert_eq!(self.performer, Performer::Loop, "only a lent step comes back");
         self.performer = Performer::Nobody;
@@ -285,8 +294,9 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // If a fetch of log entries was interrupted, the next entry might have been an instruction to skip a queued command. The queued
-            // decrees are therefore not executed until the replica restarts.
+            // If a fetch of log entries was interrupted, the next entry might have been an instruction to
+            // skip a queued command. The queued decrees are therefore not executed until the replica
+            // restarts.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -312,13 +322,14 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint decision may depend on a callback
-        // that is queued after the notification.
+        // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint
+        // decision may depend on a callback that is queued after the notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
         let waits = self.hold || self.asked.is_some() || is_near;
-        // A state on disk must not get ahead of the log, because the replica would refuse to restart with such a state.
+        // A state on disk must not get ahead of the log, because the replica would refuse to restart with
+        // such a state.
         let is_early = state.stored.is_on()
             && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
         let is_held = (waits && self.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
@@ -343,7 +354,8 @@ impl ExecutionOrder {
                 }
             }
             Job::ReadBack { first, last } => {
-                // During shutdown, votes that are only on disk are not executed, nor are the decrees after them [HARD-349].
+                // During shutdown, votes that are only on disk are not executed, nor are the decrees after
+                // them [HARD-349].
                 self.gap |= self.stopping;
                 if self.gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
             }
@@ -354,8 +366,8 @@ impl ExecutionOrder {
         }
     }
 
-    /// Takes the notifications that are ready for the callback thread. Also returns the sequence number of the last one, which the thread
-    /// passes to [`delivered`](Self::delivered) afterwards.
+    /// Takes the notifications that are ready for the callback thread. Also returns the sequence number of
+    /// the last one, which the thread passes to [`delivered`](Self::delivered) afterwards.
     pub fn take_due(&mut self) -> Option<(Vec<Notification>, u64)> {
         if self.has_ended {
             self.reach_all();
@@ -375,7 +387,8 @@ impl ExecutionOrder {
         self.delivered >= number
     }
 
-    /// Whether the application has received all notifications. If `is_primary` is true, it must also have received `PrimaryRecovered`.
+    /// Whether the application has received all notifications. If `is_primary` is true, it must also have
+    /// received `PrimaryRecovered`.
     #[must_use]
     pub const fn is_told(&self, is_primary: bool) -> bool {
         self.delivered == self.queued && (self.is_recovered || !is_primary)
@@ -387,7 +400,8 @@ impl ExecutionOrder {
         self.jobs.len()
     }
 
-    /// Records that the event loop has ended. Execution continues, so that the notifications queued before the stop are still delivered.
+    /// Records that the event loop has ended. Execution continues, so that the notifications queued before
+    /// the stop are still delivered.
     pub fn engine_gone(&mut self, state: &NodeState) {
         state.progress.set_lease(None);
         self.is_engine_gone = true;
@@ -404,8 +418,8 @@ impl ExecutionOrder {
         self.has_ended = true;
     }
 
-    /// Returns the notifications that remain after the execution thread has ended. Adds an `Abort` notification for each request that has
-    /// not reached the engine [PROTO-168].
+    /// Returns the notifications that remain after the execution thread has ended. Adds an `Abort`
+    /// notification for each request that has not reached the engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
         self.reach_all();
         let mut left = std::mem::take(&mut self.due);
@@ -420,7 +434,8 @@ impl ExecutionOrder {
         self.is_recovered = self.primary;
     }
 
-    /// Queues votes from the log before all other jobs. `rest` is the range of later decrees that are still only on disk.
+    /// Queues votes from the log before all other jobs. `rest` is the range of later decrees that are still
+    /// only on disk.
     pub(crate) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
         if let Some((first, last)) = rest {
             self.jobs.push_front(Job::ReadBack { first, last });
@@ -444,7 +459,8 @@ impl ExecutionOrder {
         !self.stopping && !self.is_engine_gone
     }
 
-    /// Returns true if no decree can be executed during the current save, because execution has stopped or a second save is queued.
+    /// Returns true if no decree can be executed during the current save, because execution has stopped or a
+    /// second save is queued.
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
         !self.saves.is_empty() || !self.has_loop() || self.gap
@@ -454,8 +470,8 @@ impl ExecutionOrder {
         self.is_saving_snapshot = yes;
     }
 
-    /// Records that the application asked for a checkpoint while executing `decree`. The execution thread then waits until the engine
-    /// replies with `Save` or `Release` for that decree.
+    /// Records that the application asked for a checkpoint while executing `decree`. The execution thread
+    /// then waits until the engine replies with `Save` or `Release` for that decree.
     pub(crate) const fn ask(&mut self, decree: Decree) {
         self.asked = Some(decree);
     }
@@ -482,9 +498,9 @@ impl ExecutionOrder {
         self.reach();
     }
 
-    /// Keeps the vote in memory, or records that it must be read from the log. The log is used if the memory limit is
-    /// reached or the previous vote is not in memory either. Votes with tokens and votes of a primary always stay in
-    /// memory [PROTO-134] [HARD-335].
+    /// Keeps the vote in memory, or records that it must be read from the log. The log is used if the memory
+    /// limit is reached or the previous vote is not in memory either. Votes with tokens and votes of a
+    /// primary always stay in memory [PROTO-134] [HARD-335].
     fn push_vote(
         &mut self,
         vote: Vote,
@@ -511,8 +527,8 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::Execute { vote, tokens, change, since });
     }
 
-    /// Queues the notification that this replica has become primary. It goes before the waiting decrees, but after the jobs that end
-    /// this replica's previous term as primary.
+    /// Queues the notification that this replica has become primary. It goes before the waiting decrees, but
+    /// after the jobs that end this replica's previous term as primary.
     fn promoted(&mut self) {
         self.hold = false;
         self.primary = true;

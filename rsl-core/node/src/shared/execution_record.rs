@@ -1,9 +1,11 @@
-//! Maintains the file `execution.txt`, which names the last applied decree and any command in which the application failed. The file lets
-//! an operator skip the failed command, but never a command that was applied [V7-52].
+//! Maintains the file `execution.txt`, which names the last applied decree and any command in which the
+//! application failed. The file lets an operator skip the failed command, but never a command that was
+//! applied [V7-52].
 //!
-//! A panic or an error is recorded when it happens. But an application may also crash the whole process. So a starting replica sets a flag
-//! in the file while it executes its log. If the replica finds that flag when it next starts, it records each command before applying it.
-//! After startup, execution touches neither the file nor its lock, unless a command fails.
+//! A panic or an error is recorded when it happens. But an application may also crash the whole process. So a
+//! starting replica sets a flag in the file while it executes its log. If the replica finds that flag when it
+//! next starts, it records each command before applying it. After startup, execution touches neither the file
+//! nor its lock, unless a command fails.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,8 +22,8 @@ use crate::types::Decree;
 
 #[derive(Default)]
 pub(crate) struct ExecutionRecord {
-    /// `applied` is the last decree that the application has applied. `written` is the last value of `applied` that was written to the
-    /// file.
+    /// `applied` is the last decree that the application has applied. `written` is the last value of
+    /// `applied` that was written to the file.
     applied: AtomicU64,
     written: AtomicU64,
     /// The starting replica is still executing its log, which ends with the decree `end_of_start`.
@@ -37,8 +39,9 @@ struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,
-    /// True if each command's position is written to the file before the command is applied. This is done if the replica last failed in a
-    /// command or during startup. A position that is already in the file is kept until execution reaches its decree.
+    /// True if each command's position is written to the file before the command is applied. This is done if
+    /// the replica last failed in a command or during startup. A position that is already in the file is kept
+    /// until execution reaches its decree.
     is_tracing: bool,
 }
 
@@ -49,7 +52,8 @@ impl fmt::Debug for ExecutionRecord {
 }
 
 impl ExecutionRecord {
-    /// Reads `execution.txt`, in which the replica recorded how far it had applied the log before it last stopped.
+    /// Reads `execution.txt`, in which the replica recorded how far it had applied the log before it last
+    /// stopped.
     pub(crate) fn open(&self, disk: &Arc<dyn Disk>, directory: &Path) {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
@@ -75,7 +79,8 @@ impl ExecutionRecord {
         self.end_of_start.store(decree.0, SeqCst);
     }
 
-    /// Whether executing a decree may write the file `execution.txt`. If so, decrees must not be executed on the event loop's thread.
+    /// Whether executing a decree may write the file `execution.txt`. If so, decrees must not be executed on
+    /// the event loop's thread.
     pub(crate) fn is_watching(&self) -> bool {
         self.is_starting.load(SeqCst)
     }
@@ -95,8 +100,8 @@ impl ExecutionRecord {
         self.applied.load(SeqCst) > self.written.load(SeqCst)
     }
 
-    /// Called before the application gets a batch. Returns whether the position of each command must be [written to the file](Self::note)
-    /// before that command is applied.
+    /// Called before the application gets a batch. Returns whether the position of each command must be
+    /// [written to the file](Self::note) before that command is applied.
     pub(crate) fn begin(&self, decree: Decree) -> bool {
         if !self.is_watching() {
             return false;
@@ -133,8 +138,9 @@ impl ExecutionRecord {
         }
     }
 
-    /// Records that startup has loaded the state at `decree`. The file may name a command that the application did not finish. If the
-    /// loaded state already includes that command, the command is removed from the file, so that an operator can no longer skip it.
+    /// Records that startup has loaded the state at `decree`. The file may name a command that the
+    /// application did not finish. If the loaded state already includes that command, the command is removed
+    /// from the file, so that an operator can no longer skip it.
     pub(crate) fn pass(&self, decree: Decree) {
         let mut file = self.file.lock();
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
@@ -153,8 +159,8 @@ impl ExecutionRecord {
         file.directory = None;
     }
 
-    /// Writes the last applied decree to the file. Also ends the startup phase, once the replica has executed the log that it had at
-    /// startup, and any command that it left unfinished before the restart.
+    /// Writes the last applied decree to the file. Also ends the startup phase, once the replica has executed
+    /// the log that it had at startup, and any command that it left unfinished before the restart.
     pub(crate) fn write_progress(&self, progress: &Progress) {
         let mut file = self.file.lock();
         let executed = progress.finished();
@@ -162,8 +168,8 @@ impl ExecutionRecord {
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
         {
-            // Sync this write if startup wrote each command's position to the file. Otherwise a power failure could bring back old
-            // contents, which would say that an applied command never finished.
+            // Sync this write if startup wrote each command's position to the file. Otherwise a power failure
+            // could bring back old contents, which would say that an applied command never finished.
             let is_durable = std::mem::take(&mut file.is_tracing);
             file.note = ExecutionNote::default();
             self.write(&mut file, is_durable);
@@ -172,8 +178,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes the last applied decree and closes the file. Gives up if the file's lock is not free within a second, because a background
-    /// check of the files may hang while holding that lock.
+    /// Writes the last applied decree and closes the file. Gives up if the file's lock is not free within a
+    /// second, because a background check of the files may hang while holding that lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
             if self.has_news() {
@@ -184,8 +190,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes `execution.txt`, and ignores errors. That is safe because only `rsl skip` needs the file, and `rsl skip` is refused if the
-    /// file is missing.
+    /// Writes `execution.txt`, and ignores errors. That is safe because only `rsl skip` needs the file, and
+    /// `rsl skip` is refused if the file is missing.
     fn write(&self, file: &mut NoteFile, is_durable: bool) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);
@@ -196,7 +202,8 @@ impl ExecutionRecord {
 }
 
 impl NoteFile {
-    /// Returns whether the file names a command after `decree` that the application began to apply but did not finish.
+    /// Returns whether the file names a command after `decree` that the application began to apply but did
+    /// not finish.
     fn names_later(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }
@@ -212,8 +219,8 @@ impl NoteFile {
                 )
             }
         };
-        // Cut the old failure reason off the file before writing the new text. In the opposite order, a crash between the two steps would
-        // attach the old reason to a command that has not failed.
+        // Cut the old failure reason off the file before writing the new text. In the opposite order, a crash
+        // between the two steps would attach the old reason to a command that has not failed.
         if file.size()? > text.len() as u64 {
             file.set_len(text.len() as u64)?;
             file.sync()?;

@@ -36,8 +36,8 @@ use crate::state_check::History;
 use crate::types::{Configuration, Decree, MemberId, SetId};
 use crate::wire::Header;
 
-/// The part of a node that any thread may use. None of its methods waits for an event. Instead, the code that runs the node wakes a thread
-/// when there is work for it.
+/// The part of a node that any thread may use. None of its methods waits for an event. Instead, the code that
+/// runs the node wakes a thread when there is work for it.
 #[derive(Debug)]
 pub struct NodeState {
     /// The progress of the replica.
@@ -69,8 +69,8 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// Creates the shared state of a replica that has not been restored yet. Up to `execution_limit` bytes of committed entries wait for
-    /// execution in memory, and the rest wait on disk.
+    /// Creates the shared state of a replica that has not been restored yet. Up to `execution_limit` bytes of
+    /// committed entries wait for execution in memory, and the rest wait on disk.
     #[must_use]
     pub fn new(request_queue: RequestQueue, execution_limit: u64, callbacks: CallbackLock) -> NodeState {
         NodeState {
@@ -99,8 +99,8 @@ impl NodeState {
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a state that it later copies from another member
-    /// might already include the request's effect, but not its answer.
+    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a state that it later
+    /// copies from another member might already include the request's effect, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.has_usable_state() {
             self.request_queue.forward(write)
@@ -124,27 +124,28 @@ impl NodeState {
         self.stored.is_on() || self.service.is_on()
     }
 
-    /// The value for the checksum field of a request to fetch log entries or a checkpoint. It is a fingerprint of the set's identity. If
-    /// the set has no identity, it is 0, as in the legacy library.
+    /// The value for the checksum field of a request to fetch log entries or a checkpoint. It is a
+    /// fingerprint of the set's identity. If the set has no identity, it is 0, as in the legacy library.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.set_identity.lock().map_or(0, SetId::fingerprint)
     }
 
-    /// Whether the sender may fetch log entries or a checkpoint. It may not if it belongs to another set, or has committed different
-    /// entries [V7-45] [V7-47].
+    /// Whether the sender may fetch log entries or a checkpoint. It may not if it belongs to another set, or
+    /// has committed different entries [V7-45] [V7-47].
     pub fn serves(&self, request: &Header) -> bool {
         let own = self.fingerprint();
         let is_of_set = own == 0 || request.checksum == 0 || request.checksum == own;
         is_of_set && !self.differs() && !self.history.lock().refutes(request.decree, request.payload)
     }
 
-    /// Whether the replica is primary, and the application has been notified of all of the replica's earlier demotions.
+    /// Whether the replica is primary, and the application has been notified of all of the replica's earlier
+    /// demotions.
     pub fn is_primary_as_told(&self) -> bool {
         self.request_queue.is_open() && !self.progress.has_untold_demotion()
     }
 
-    /// Allows or forbids checkpoints. This takes effect at once, even for a save that the engine has ordered. Returns the command for the
-    /// engine [API-99].
+    /// Allows or forbids checkpoints. This takes effect at once, even for a save that the engine has ordered.
+    /// Returns the command for the engine [API-99].
     pub fn allow_saving(&self, allow: bool) -> Command {
         self.allows_saving.store(allow, Ordering::SeqCst);
         Command::AllowSaveState(allow)
@@ -154,8 +155,8 @@ impl NodeState {
         self.allows_saving.load(Ordering::SeqCst) && self.service.verdict().is_none()
     }
 
-    /// Records that the application cannot continue. If the result is `Some`, the caller must stop the replica with that reason. Only the
-    /// first call can return `Some`.
+    /// Records that the application cannot continue. If the result is `Some`, the caller must stop the
+    /// replica with that reason. Only the first call can return `Some`.
     pub fn note_failure(&self, why: String) -> Option<StopReason> {
         self.failure.set(why.clone()).ok()?;
         if self.service.is_abandoned() {

@@ -6,13 +6,16 @@ use crate::types::Decree;
 
 /// A callback to the application that returns no result.
 ///
-/// Role changes, the aborts that they cause, and bootstraps are delivered in order with the decrees. One thread runs both these callbacks
-/// and the engine's queries to the application. A callback therefore never runs concurrently with a decree or a query [API-61].
+/// Role changes, the aborts that they cause, and bootstraps are delivered in order with the decrees. One
+/// thread runs both these callbacks and the engine's queries to the application. A callback therefore never
+/// runs concurrently with a decree or a query [API-61].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// A request was aborted. The request may still be executed later, but the application then does not get its cookie again.
+    /// A request was aborted. The request may still be executed later, but the application then does not get
+    /// its cookie again.
     Abort(Cookie, Refused),
-    /// A membership change was aborted. The change may still be executed later, but the application then does not get its cookie again.
+    /// A membership change was aborted. The change may still be executed later, but the application then does
+    /// not get its cookie again.
     AbortChange(Cookie, Refused),
     /// The replica has become primary (`true`), or has stopped being primary.
     Status(bool),

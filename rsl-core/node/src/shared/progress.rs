@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::engine::Role;
 use crate::types::{Decree, Instant, ProtocolVersion};
 
-/// The progress of a replica. The event loop writes the committed decree and the role; the execution thread writes the executed decree and
-/// the saving flag.
+/// The progress of a replica. The event loop writes the committed decree and the role; the execution thread
+/// writes the executed decree and the saving flag.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The last decree whose execution has begun. It never decreases while a replica runs [API-103].
@@ -23,8 +23,8 @@ pub struct Progress {
     lease: AtomicU64,
     saving: AtomicBool,
     pipelining: AtomicBool,
-    /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's clock. 0 if
-    /// there is no such check.
+    /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's
+    /// clock. 0 if there is no such check.
     probed: AtomicU64,
     role: AtomicU8,
     /// The current protocol version, as a number.
@@ -33,11 +33,13 @@ pub struct Progress {
     pending: AtomicU64,
     /// The number of demotions of which the application has not been notified yet.
     untold_demotions: AtomicU64,
-    /// `u64::MAX` minus the first decree whose entry may not have been written to the log yet. 0 means that all entries have been written.
+    /// `u64::MAX` minus the first decree whose entry may not have been written to the log yet. 0 means that
+    /// all entries have been written.
     unlogged: AtomicU64,
     /// The size of the records that are not written yet.
     unwritten: AtomicU64,
-    /// When the current write to the log began, in microseconds of the replica's clock. It is 0 if no write is in progress.
+    /// When the current write to the log began, in microseconds of the replica's clock. It is 0 if no write
+    /// is in progress.
     writing: AtomicU64,
 }
 
@@ -47,7 +49,8 @@ impl Progress {
         Decree(self.executed.load(Ordering::SeqCst))
     }
 
-    /// Records that the execution of `decree` has begun. Called before the decree's first request is executed.
+    /// Records that the execution of `decree` has begun. Called before the decree's first request is
+    /// executed.
     pub fn set_executed(&self, decree: Decree) {
         self.executed.store(decree.0, Ordering::SeqCst);
     }
@@ -62,16 +65,18 @@ impl Progress {
         self.finished.store(decree.0, Ordering::SeqCst);
     }
 
-    /// Returns whether a read at decree `at` may run. A consistent read sets `whole`, and waits until the decree is fully executed. A fast
-    /// read waits only until execution of the decree has begun.
+    /// Returns whether a read at decree `at` may run. A consistent read sets `whole`, and waits until the
+    /// decree is fully executed. A fast read waits only until execution of the decree has begun.
     pub fn is_readable(&self, at: Decree, whole: bool) -> bool {
         let reached = if whole { self.finished() } else { self.executed() };
         reached >= at && self.has_usable_state()
     }
 
-    /// Whether the lease guarantees that the state contains every write that was acknowledged before this call.
+    /// Whether the lease guarantees that the state contains every write that was acknowledged before this
+    /// call.
     pub fn is_current(&self, now: impl FnOnce() -> Instant) -> bool {
-        // Read the lease before `passed`. In the opposite order, `passed` could miss decrees that were committed before the lease began.
+        // Read the lease before `passed`. In the opposite order, `passed` could miss decrees that were
+        // committed before the lease began.
         self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
     }
 
@@ -164,7 +169,8 @@ impl Progress {
         self.pipelining.store(yes, Ordering::Relaxed);
     }
 
-    /// Records the start of a liveness check of the event loop. Returns how long the oldest unanswered check has waited.
+    /// Records the start of a liveness check of the event loop. Returns how long the oldest unanswered check
+    /// has waited.
     pub fn probe(&self, now: Instant) -> Duration {
         let earlier = self.probed.compare_exchange(0, now.0, Ordering::SeqCst, Ordering::SeqCst).err();
         earlier.map_or(Duration::ZERO, |since| now.since(Instant(since)))

@@ -1,4 +1,5 @@
-//! The queue that passes requests from the application's threads to the event loop. Its lock is held only briefly.
+//! The queue that passes requests from the application's threads to the event loop. Its lock is held only
+//! briefly.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,12 +20,13 @@ use crate::engine::{ChangeToken, Command, Request, RequestToken, Write};
 use crate::types::{Instant, MemberSet, ProtocolVersion};
 use crate::wire::member_set_size;
 
-/// The assumed memory overhead of a queued request, in bytes. Counting it keeps very many tiny requests within the queue limit.
+/// The assumed memory overhead of a queued request, in bytes. Counting it keeps very many tiny requests
+/// within the queue limit.
 const OVERHEAD: u64 = 64;
 /// The maximum number of requests for which an empty queue preallocates space.
 const MAX_RESERVED: usize = 1024;
-/// The size of a log entry without its cookie and request: the header, the cookie length, two flags and the request length. This is the
-/// size in protocol version 6, where it is largest.
+/// The size of a log entry without its cookie and request: the header, the cookie length, two flags and the
+/// request length. This is the size in protocol version 6, where it is largest.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 4 + 2 + 4;
 
 /// How a request is grouped into decrees.
@@ -41,8 +43,8 @@ pub enum Grouping {
 
 /// Accepts requests while the replica is primary [PROTO-97].
 ///
-/// Invariant: `waiting` contains only accepted requests, and whoever removes one passes it to the engine or to the
-/// execution thread. Therefore each accepted request ends in one execution or one abort [PROTO-100].
+/// Invariant: `waiting` contains only accepted requests, and whoever removes one passes it to the engine or
+/// to the execution thread. Therefore each accepted request ends in one execution or one abort [PROTO-100].
 #[derive(Debug)]
 pub struct RequestQueue {
     state: Mutex<State>,
@@ -71,8 +73,8 @@ struct State {
     cookie_len: u64,
     /// The maximum length of a log entry that all members accept.
     limit: u64,
-    /// The queued commands for the engine, in order of submission. Client requests that were submitted after the last of these commands are
-    /// in `requests`.
+    /// The queued commands for the engine, in order of submission. Client requests that were submitted after
+    /// the last of these commands are in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
     /// Requests for whichever member is primary.
@@ -92,8 +94,8 @@ pub(crate) struct Taken {
     pub(crate) since: Option<Instant>,
 }
 
-/// Takes the contents of `batch`, and preallocates a buffer of similar size, so that submitters need not reallocate while they hold the
-/// lock.
+/// Takes the contents of `batch`, and preallocates a buffer of similar size, so that submitters need not
+/// reallocate while they hold the lock.
 fn take_and_reserve<T>(batch: &mut Vec<T>) -> Vec<T> {
     if batch.is_empty() {
         return Vec::new();
@@ -291,8 +293,8 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Accepts a request to relinquish leadership. It is queued behind the requests that were submitted earlier. Returns false if the
-    /// replica is not primary.
+    /// Accepts a request to relinquish leadership. It is queued behind the requests that were submitted
+    /// earlier. Returns false if the replica is not primary.
     pub fn relinquish(&self) -> bool {
         let mut state = self.state.lock();
         if state.open {
@@ -307,9 +309,9 @@ impl RequestQueue {
         Taken { since: state.since, commands: state.take(), forwards: take_and_reserve(&mut state.forwards) }
     }
 
-    /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued now. If the result is at least
-    /// `wanted`, the loop must process the queue at once. Returns `usize::MAX` if the requests must not be delayed, because the queue is
-    /// draining or an engine command is waiting.
+    /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued
+    /// now. If the result is at least `wanted`, the loop must process the queue at once. Returns `usize::MAX`
+    /// if the requests must not be delayed, because the queue is draining or an engine command is waiting.
     pub(crate) fn want(&self, wanted: usize) -> usize {
         let mut state = self.state.lock();
         state.wanted = wanted;
@@ -331,8 +333,8 @@ impl RequestQueue {
         }
     }
 
-    /// Refuses requests from this point on. The loop calls this before it aborts the requests of a demoted primary.
-    /// Returns the commands that did not reach the engine [API-80].
+    /// Refuses requests from this point on. The loop calls this before it aborts the requests of a demoted
+    /// primary. Returns the commands that did not reach the engine [API-80].
     pub(crate) fn close(&self) -> Vec<Command> {
         let mut state = self.state.lock();
         state.open = false;
@@ -341,8 +343,8 @@ impl RequestQueue {
         state.take()
     }
 
-    /// Refuses requests from this point on, because the replica shuts down. Returns the commands that did not reach
-    /// the engine.
+    /// Refuses requests from this point on, because the replica shuts down. Returns the commands that did not
+    /// reach the engine.
     pub(crate) fn shut_down(&self) -> Vec<Command> {
         let mut state = self.state.lock();
         state.stopped = true;
@@ -355,19 +357,21 @@ impl RequestQueue {
         self.is_open.store(false, Ordering::Release);
     }
 
-    /// Whether the queue is open. It opens when the replica becomes primary, possibly before the application has been notified of that.
+    /// Whether the queue is open. It opens when the replica becomes primary, possibly before the application
+    /// has been notified of that.
     pub fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Whether the queue refuses further requests because it has accepted a request with `Grouping::LastDecree`, or because the replica is
-    /// shutting down.
+    /// Whether the queue refuses further requests because it has accepted a request with
+    /// `Grouping::LastDecree`, or because the replica is shutting down.
     pub fn is_draining(&self) -> bool {
         let state = self.state.lock();
         state.draining || state.stopped
     }
 
-    /// Sets the length of the primary cookie that all further log entries carry. The cookie reduces the space for requests.
+    /// Sets the length of the primary cookie that all further log entries carry. The cookie reduces the space
+    /// for requests.
     pub fn set_cookie_len(&self, len: u64) {
         self.state.lock().cookie_len = len;
     }
@@ -387,8 +391,8 @@ impl RequestQueue {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Subtracts `count` finished requests with `len` bytes of payload from the queue size. A demotion resets that size. Subtracting
-    /// requests from before the demotion can therefore briefly make the size too low.
+    /// Subtracts `count` finished requests with `len` bytes of payload from the queue size. A demotion resets
+    /// that size. Subtracting requests from before the demotion can therefore briefly make the size too low.
     pub(crate) fn release(&self, count: u64, len: u64) {
         let less = |queued: u64| Some(queued.saturating_sub(len + count * OVERHEAD));
         let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -425,7 +429,8 @@ mod tests {
         queue.submit(Bytes::from_static(payload), Cookie(7), grouping)
     }
 
-    /// The results while not primary, primary, draining, demoted, and shut down [API-108] [API-80] [PROTO-97].
+    /// The results while not primary, primary, draining, demoted, and shut
+    /// down [API-108] [API-80] [PROTO-97].
     #[test]
     fn each_state_has_its_answer() {
         let queue = queue();
@@ -483,7 +488,8 @@ mod tests {
         assert!(!queue.relinquish());
     }
 
-    /// Empty requests, and requests whose vote would not fit a promise [HARD-3] [HARD-555] [HARD-558] [HARD-560].
+    /// Empty requests, and requests whose vote would not fit a
+    /// promise [HARD-3] [HARD-555] [HARD-558] [HARD-560].
     #[test]
     fn unusable_requests_are_refused() {
         let queue = queue();

@@ -1,5 +1,5 @@
-//! The reasons why a replica refuses a call, with their numbers and names in the legacy API. Also defines the cookies that are handed back
-//! to callers.
+//! The reasons why a replica refuses a call, with their numbers and names in the legacy API. Also defines the
+//! cookies that are handed back to callers.
 
 /// Why a call was refused, or why a request was aborted [API-5] [DEC-16].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -9,8 +9,8 @@ pub enum Refused {
     /// The replica will not have the requested state in time for the fast read.
     #[error("the replica has not reached the state that this fast read needs")]
     FastReadStale = 1,
-    /// This replica is not the primary. An aborted request with this reason may still be executed, but without its
-    /// cookie.
+    /// This replica is not the primary. An aborted request with this reason may still be executed, but
+    /// without its cookie.
     #[error("this replica is not the primary")]
     NotPrimary = 2,
     /// The replica is draining or shutting down.
@@ -56,15 +56,16 @@ impl Refused {
     }
 }
 
-/// A value that the application submits with a request and gets back when the request is executed or aborted. It
-/// never leaves the process, and the library does not interpret it [API-65].
+/// A value that the application submits with a request and gets back when the request is executed or aborted.
+/// It never leaves the process, and the library does not interpret it [API-65].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cookie(pub u64);
 
 impl Cookie {
     /// No cookie. The legacy library uses `NULL` for this.
     pub const NONE: Cookie = Cookie(0);
-    /// The cookie of a membership change that an operator has requested, rather than the application. No pointer has this value.
+    /// The cookie of a membership change that an operator has requested, rather than the application. No
+    /// pointer has this value.
     #[doc(hidden)]
     pub const OPERATOR: Cookie = Cookie(u64::from_le_bytes(*b"RSLADMIN"));
 

@@ -1,4 +1,5 @@
-//! The state that a `Replicated` shares with its node's event loop. The loop compares this state with the other members' reports.
+//! The state that a `Replicated` shares with its node's event loop. The loop compares this state with the
+//! other members' reports.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -19,13 +20,14 @@ pub struct Traits {
     pub keeps_time: bool,
     /// The application offers a digest of its state.
     pub has_digest: bool,
-    /// Identifies the algorithm that computes the digest. It is 0 if the service computes its own digest. The library's helper types for
-    /// states have a different number for each algorithm that a release has used. Digests are compared only if this number is
-    /// equal [V7-60].
+    /// Identifies the algorithm that computes the digest. It is 0 if the service computes its own digest. The
+    /// library's helper types for states have a different number for each algorithm that a release has used.
+    /// Digests are compared only if this number is equal [V7-60].
     pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
-    /// The application's commands are not JSON, and equal commands may have their bytes in another order [V7-61].
+    /// The application's commands are not JSON, and equal commands may have their bytes in another
+    /// order [V7-61].
     pub has_unordered_commands: bool,
 }
 
@@ -67,20 +69,25 @@ pub struct ServiceState {
     pub(crate) common_features: AtomicU64,
     /// The feature bits that some member is known to lack.
     pub(crate) missing_features: AtomicU64,
-    /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a checkpoint needs a digest.
+    /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a
+    /// checkpoint needs a digest.
     pub(crate) has_news: AtomicBool,
-    /// True if this member, while it is primary, may leave the computation of digests to the secondaries [V7-65].
+    /// True if this member, while it is primary, may leave the computation of digests to the
+    /// secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,
     /// True if enough voters with a usable state are running to agree on a digest with this member.
     pub(crate) can_be_judged: AtomicBool,
     /// The state has been unchecked for much longer than the members need to agree on a digest.
     pub(crate) is_check_overdue: AtomicBool,
-    /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or from a peer's report [V7-53].
+    /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or
+    /// from a peer's report [V7-53].
     readable_through: AtomicU64,
-    /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
+    /// As primary, this member saves checkpoints itself, because it cannot use the other members'
+    /// checkpoints.
     pub(crate) saves_itself: AtomicBool,
-    /// The version of a newer build that changed the state that was last copied from another member, or 0. The store records it with the
-    /// copy. Otherwise the copy would pass for the work of this build, and could outvote a member that was never upgraded [V7-63].
+    /// The version of a newer build that changed the state that was last copied from another member, or 0.
+    /// The store records it with the copy. Otherwise the copy would pass for the work of this build, and
+    /// could outvote a member that was never upgraded [V7-63].
     pub(crate) copy_applied_by: AtomicU32,
     /// The error from saving or verifying this member's last checkpoint.
     pub(crate) failed_save: Mutex<Option<String>>,
@@ -97,13 +104,15 @@ impl ServiceState {
         self.traits.get().is_some()
     }
 
-    /// Records that the program has asked the replica to shut down. A `Replicated` then drops its backlog and cancels any save or load,
-    /// because a restart does not need them. An application with callbacks finishes its work, as in the legacy library [PROTO-170].
+    /// Records that the program has asked the replica to shut down. A `Replicated` then drops its backlog and
+    /// cancels any save or load, because a restart does not need them. An application with callbacks finishes
+    /// its work, as in the legacy library [PROTO-170].
     pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
     }
 
-    /// Returns true if the application is a `Replicated`, and [`abandon`](Self::abandon) has cancelled its remaining work.
+    /// Returns true if the application is a `Replicated`, and [`abandon`](Self::abandon) has cancelled its
+    /// remaining work.
     pub fn is_abandoned(&self) -> bool {
         self.is_abandoned.load(Ordering::SeqCst) && self.is_on()
     }
@@ -133,8 +142,8 @@ impl ServiceState {
 
     /// Whether the commands of this decree need no check for unknown fields [V7-53].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
-        // If the service has no digest, a decree that failed before the restart is always checked for unknown fields again. Without a
-        // digest, nothing else would detect that this member ignores a field.
+        // If the service has no digest, a decree that failed before the restart is always checked for unknown
+        // fields again. Without a digest, nothing else would detect that this member ignores a field.
         let stays_failed = || {
             self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
@@ -142,8 +151,8 @@ impl ServiceState {
         self.execution_record.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
     }
 
-    /// Returns the application's error if a failed save keeps the leader from getting a checkpoint. `is_alone` is true if the leader is the
-    /// only voter.
+    /// Returns the application's error if a failed save keeps the leader from getting a checkpoint.
+    /// `is_alone` is true if the leader is the only voter.
     pub fn failed_save(&self, is_alone: bool) -> Option<String> {
         let saves_here = is_alone || self.saves_itself.load(Ordering::Relaxed);
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
@@ -159,18 +168,21 @@ impl ServiceState {
             || self.applied.lock().time > Time::default()
     }
 
-    /// Returns the timestamp for a new request, or `None` while too few clocks are known. `own` is the local wall-clock time at `now`.
+    /// Returns the timestamp for a new request, or `None` while too few clocks are known. `own` is the local
+    /// wall-clock time at `now`.
     pub fn time(&self, own: Time, now: Instant) -> Option<Time> {
         self.clock.lock().map(|clock| clock.time_for_request(own, now))
     }
 
-    /// Whether the replica may give its checkpoints to others. It may not while it replaces its state with another member's.
+    /// Whether the replica may give its checkpoints to others. It may not while it replaces its state with
+    /// another member's.
     pub fn serves_checkpoints(&self) -> bool {
         !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
     }
 
-    /// Returns the lowest decree that a state copied from another member must have reached. While a `Skip` repair is pending, the copy must
-    /// be past the failing command. Otherwise the replica would fail at that command again.
+    /// Returns the lowest decree that a state copied from another member must have reached. While a `Skip`
+    /// repair is pending, the copy must be past the failing command. Otherwise the replica would fail at that
+    /// command again.
     pub(crate) fn needed_decree(&self) -> Decree {
         match self.repairs.lock().pending {
             Some(Repair::Skip { position, .. }) => position.decree,
@@ -178,8 +190,8 @@ impl ServiceState {
         }
     }
 
-    /// Scans a committed entry for `Skip`, `Digest` and `Readable` requests. They refer to earlier decrees, so they are read ahead of
-    /// execution. Returns true if the entry has a new `Skip` request [V7-52].
+    /// Scans a committed entry for `Skip`, `Digest` and `Readable` requests. They refer to earlier decrees,
+    /// so they are read ahead of execution. Returns true if the entry has a new `Skip` request [V7-52].
     pub(crate) fn read_ahead(&self, vote: &Vote) -> bool {
         if !self.is_on() {
             return false;
@@ -213,8 +225,8 @@ impl ServiceState {
         self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
     }
 
-    /// Updates the answer checksums after `decree` is executed. `is_given` is false if the decree was not passed to the application,
-    /// because the state already included that decree.
+    /// Updates the answer checksums after `decree` is executed. `is_given` is false if the decree was not
+    /// passed to the application, because the state already included that decree.
     pub(crate) fn finish(&self, decree: Decree, is_given: bool) {
         if !self.is_on() {
             return;
@@ -261,7 +273,8 @@ mod tests {
     fn only_a_comparison_makes_a_state_matched() {
         use Checked::{Contradicted, Matched, NotComparable, Unchecked};
         assert_eq!(Applied::default().checked(), Checked::NoDigest);
-        // The results are: at first, beside builds with another digest, and when a later digest has failed too.
+        // The results are: at first, beside builds with another digest, and when a later digest has failed
+        // too.
         for (decree, scheme, own, expected) in [
             (9, 0, Some(7), [Unchecked, NotComparable, Unchecked]),
             (10, 0, None, [Unchecked, NotComparable, Unchecked]),

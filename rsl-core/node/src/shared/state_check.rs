@@ -20,16 +20,17 @@ impl ServiceState {
         self.applied.lock().agreement.verdict()
     }
 
-    /// Returns the set's version while a rollback to that version must remain possible, and `None` otherwise [V7-63].
+    /// Returns the set's version while a rollback to that version must remain possible, and `None`
+    /// otherwise [V7-63].
     pub(crate) fn way_back(&self) -> Option<u32> {
         let own = self.traits.get()?.version;
         let applied = self.applied.lock();
         (own > applied.rules.version || applied.agreement.is_disputed()).then_some(applied.rules.version)
     }
 
-    /// Returns whether the checkpoint at `decree` may be published. Normally the members must first agree on a later digest, and this
-    /// member's state must match it. This call requests such a digest. The digest detects a build that diverges, and lets a restarted
-    /// member verify the checkpoint [V7-58].
+    /// Returns whether the checkpoint at `decree` may be published. Normally the members must first agree on
+    /// a later digest, and this member's state must match it. This call requests such a digest. The digest
+    /// detects a build that diverges, and lets a restarted member verify the checkpoint [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let checked = applied.checked_from(decree.next());
@@ -57,7 +58,8 @@ impl ServiceState {
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
     }
 
-    /// Whether an older and a newer build have different digests, and neither a majority nor an operator has decided yet which is correct.
+    /// Whether an older and a newer build have different digests, and neither a majority nor an operator has
+    /// decided yet which is correct.
     pub fn is_disputed(&self) -> bool {
         self.applied.lock().agreement.is_disputed()
     }

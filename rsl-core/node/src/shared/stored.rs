@@ -18,7 +18,8 @@ pub struct Stored {
     given: AtomicU64,
     /// The application is executing the decree `given`, or has panicked in it.
     is_midway: AtomicBool,
-    /// The highest promised ballot, which is sent with copies of the state. `None` while the replica may have lost a higher promise.
+    /// The highest promised ballot, which is sent with copies of the state. `None` while the replica may have
+    /// lost a higher promise.
     pub(crate) promised: Mutex<Option<Ballot>>,
     /// The position of the newest log entry. It is updated only while the replica has no application state.
     pub(crate) accepted: Mutex<Position>,
@@ -47,8 +48,8 @@ impl Stored {
         self.skips_through.store(decree.0, Ordering::SeqCst);
     }
 
-    /// Returns the last decree that execution does not pass to the application. Decrees are skipped if the state already contains them, or
-    /// if the state has yet to be copied from another member.
+    /// Returns the last decree that execution does not pass to the application. Decrees are skipped if the
+    /// state already contains them, or if the state has yet to be copied from another member.
     pub fn skips_through(&self) -> Decree {
         Decree(self.skips_through.load(Ordering::SeqCst))
     }
@@ -57,7 +58,8 @@ impl Stored {
         self.given.store(decree.0, Ordering::Relaxed);
     }
 
-    /// Runs the `execute` closure for `decree`. The state is marked as half applied meanwhile, so that a panic can be detected.
+    /// Runs the `execute` closure for `decree`. The state is marked as half applied meanwhile, so that a
+    /// panic can be detected.
     pub(crate) fn execute<T>(&self, decree: Decree, execute: impl FnOnce() -> T) -> T {
         self.give(decree);
         self.is_midway.store(true, Ordering::Relaxed);
@@ -71,7 +73,8 @@ impl Stored {
         self.is_midway.load(Ordering::Relaxed)
     }
 
-    /// Checks the position that the application reports as durable, because the log before that position may then be deleted.
+    /// Checks the position that the application reports as durable, because the log before that position may
+    /// then be deleted.
     pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
         let said = said.unwrap_or_default();
         let given = Decree(self.given.load(Ordering::Relaxed));

@@ -11,8 +11,8 @@ use rsl_core_storage::{
     give_up_damaged_journal,
 };
 
-/// Fails if the replica is restarting within its process and its directory is gone. Otherwise the restart would create a new, empty
-/// directory [HARD-399].
+/// Fails if the replica is restarting within its process and its directory is gone. Otherwise the restart
+/// would create a new, empty directory [HARD-399].
 pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
     let path = start.data_directory()?;
     if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
@@ -23,8 +23,8 @@ pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> 
     Ok(())
 }
 
-/// Deletes old checkpoints if startup lacks the disk space for its metadata files and journal. Deletes nothing if the directory may belong
-/// to another member.
+/// Deletes old checkpoints if startup lacks the disk space for its metadata files and journal. Deletes
+/// nothing if the directory may belong to another member.
 pub(super) fn make_room(start: &Start<'_>) {
     let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
@@ -63,7 +63,8 @@ pub(super) fn open_journal<J>(
         .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
 }
 
-/// Opens the data directory, and recovers missing log records from the journal. The journal then drops the recovered records.
+/// Opens the data directory, and recovers missing log records from the journal. The journal then drops the
+/// recovered records.
 pub(super) fn open(
     start: &Start<'_>,
     journal: Option<&impl StartJournal>,
@@ -78,8 +79,8 @@ pub(super) fn open(
     Ok(directory)
 }
 
-/// Opens the data directory, and recovers its log entries from the journal. If the journal is damaged and repairs are allowed, the replica
-/// fetches those entries from the other members instead.
+/// Opens the data directory, and recovers its log entries from the journal. If the journal is damaged and
+/// repairs are allowed, the replica fetches those entries from the other members instead.
 fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
     let disk = start.disk;
     let id = start.node.id;
@@ -100,8 +101,8 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
     open()
 }
 
-/// Records in the directory that the log now relies on the journal for durability. Returns the key that identifies this
-/// replica's new journal records.
+/// Records in the directory that the log now relies on the journal for durability. Returns the key that
+/// identifies this replica's new journal records.
 pub(super) fn note_journal(
     journal: &impl StartJournal,
     directory: &Directory,

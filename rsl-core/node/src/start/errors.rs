@@ -15,8 +15,9 @@ pub enum StartError {
     /// The directory belongs to another member [V7-25].
     #[error(transparent)]
     OtherMember(Box<OtherMember>),
-    /// The member list given at startup omits members that the directory's stored list contains. This error is never returned. Instead, the
-    /// replica waits for a later configuration, and reports why it waits [V7-54].
+    /// The member list given at startup omits members that the directory's stored list contains. This error
+    /// is never returned. Instead, the replica waits for a later configuration, and reports why it
+    /// waits [V7-54].
     #[error(
         "this directory has voted with members that the given list lacks, or has with another right to vote: start it with its earlier \
          list, and change the members while the set runs (see docs/RECOVERY.md#the-lists-of-members-differ)"

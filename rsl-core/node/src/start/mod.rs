@@ -40,8 +40,8 @@ pub trait StartTarget: RestoreTarget {
         None
     }
 
-    /// Called when the application has refused a checkpoint. Returns whether the replica can start without a state, and copy another
-    /// member's state instead.
+    /// Called when the application has refused a checkpoint. Returns whether the replica can start without a
+    /// state, and copy another member's state instead.
     fn does_without_state(&mut self, why: String) -> bool;
 
     /// Why the application has failed, if it has.
@@ -53,10 +53,12 @@ pub trait StartJournal {
     /// Calls `read` with the records that earlier processes left in the journal.
     fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
 
-    /// Durably marks the journal's entries with this key as no longer needed, because the log files that also hold them are synced.
+    /// Durably marks the journal's entries with this key as no longer needed, because the log files that also
+    /// hold them are synced.
     fn end_run(&self, key: JournalKey);
 
-    /// Returns a marker to store in `directory`. The marker says that the directory's new log entries are in this journal, under `key`.
+    /// Returns a marker to store in `directory`. The marker says that the directory's new log entries are in
+    /// this journal, under `key`.
     ///
     /// # Errors
     /// When the path from the directory to the journal cannot be found.
@@ -91,7 +93,8 @@ pub struct Start<'a> {
     pub has_identity: bool,
     /// An optional procedure that restores the state in place of this library's own procedure.
     pub restore: Option<OtherRestore<'a>>,
-    /// Whether the replica restarts within the running process. If so, its directory must still exist at the same path.
+    /// Whether the replica restarts within the running process. If so, its directory must still exist at the
+    /// same path.
     pub is_restart: bool,
     /// The settings of the files.
     pub files: FileSettings,
@@ -106,7 +109,8 @@ pub struct Started<J> {
     pub files: Arc<Files>,
     /// The log, ready to append.
     pub log: LogWriter,
-    /// The shared journal, and the key that marks this replica's new journal records. Both are already recorded in the member directory.
+    /// The shared journal, and the key that marks this replica's new journal records. Both are already
+    /// recorded in the member directory.
     pub journal: Option<(Arc<J>, JournalKey)>,
     /// The contents of the identity file.
     pub identity: Option<DirectoryRecord>,
@@ -118,9 +122,11 @@ pub struct Started<J> {
     pub progress: Progress,
     /// An operator has vouched for the directory.
     pub is_vouched: bool,
-    /// The repairs that operators have ordered for this directory: the commands to skip, and any pending repair.
+    /// The repairs that operators have ordered for this directory: the commands to skip, and any pending
+    /// repair.
     pub repairs: Repairs,
-    /// How the replica resumes from a state on disk, which was checked against the log. `None` for a state in memory.
+    /// How the replica resumes from a state on disk, which was checked against the log. `None` for a state in
+    /// memory.
     pub resume: Option<Resume>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
@@ -137,7 +143,8 @@ impl Start<'_> {
         data_directory(self.working_dir, self.node.id, self.add_member_id)
     }
 
-    /// Opens the directory and restores the state into `target`. If there is a journal, `open_journal` is called with its path.
+    /// Opens the directory and restores the state into `target`. If there is a journal, `open_journal` is
+    /// called with its path.
     ///
     /// # Errors
     /// When the replica cannot run. The directory is then unlocked.
@@ -192,9 +199,9 @@ impl Start<'_> {
         let journal = journal.zip(key.transpose()?);
         let way_back = target.way_back();
         if resume.is_some() || way_back.is_some() {
-            // Serve older log files too, so that lagging members can catch up without copying the state. Copying a store is far slower, and
-            // the receiver cannot vote meanwhile. Also, a member that runs an older build cannot load a newer build's
-            // checkpoint [XFER-54] [V7-63].
+            // Serve older log files too, so that lagging members can catch up without copying the state.
+            // Copying a store is far slower, and the receiver cannot vote meanwhile. Also, a member that runs
+            // an older build cannot load a newer build's checkpoint [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -257,9 +264,9 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // A sole member that lacks its state cannot start, because it has nobody to copy the state from. There are two exceptions. If its
-        // log may be incomplete, its member list may be stale, so other members may exist. Just after a membership change, the removed
-        // members still offer their state.
+        // A sole member that lacks its state cannot start, because it has nobody to copy the state from.
+        // There are two exceptions. If its log may be incomplete, its member list may be stale, so other
+        // members may exist. Just after a membership change, the removed members still offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);
@@ -268,12 +275,13 @@ impl Start<'_> {
     }
 }
 
-/// Writes the messages that were collected while restoring the state to the diagnostic log. `is_first` means that the directory had no
-/// identity file.
+/// Writes the messages that were collected while restoring the state to the diagnostic log. `is_first` means
+/// that the directory had no identity file.
 fn log_notes(notes: &[Note], is_first: bool) {
     for note in notes {
         match note {
-            // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats both as data loss.
+            // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats
+            // both as data loss.
             Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
                 "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
                  backup. Start all members: this one votes when all others have answered, and it has learned what they have"
@@ -304,7 +312,8 @@ pub(crate) fn random_bytes(random: &mut dyn FnMut() -> u64) -> [u8; 16] {
 }
 
 impl NodeState {
-    /// Publishes the state that was restored at startup, and the protocol version with which the replica starts.
+    /// Publishes the state that was restored at startup, and the protocol version with which the replica
+    /// starts.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
         let progress = &self.progress;
         let recovered = &started.recovered;

@@ -1,5 +1,5 @@
-//! The startup checks for the right to vote: which member owns this directory, and whether the given list of members matches the recorded
-//! list [V7-25] [V7-54].
+//! The startup checks for the right to vote: which member owns this directory, and whether the given list of
+//! members matches the recorded list [V7-25] [V7-54].
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -17,11 +17,12 @@ use crate::storage::{
 use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet};
 use crate::wire::ListHash;
 
-/// The maximum number of neighbouring directories that a starting replica examines. A process with many sets may keep all
-/// their directories in one place.
+/// The maximum number of neighbouring directories that a starting replica examines. A process with many sets
+/// may keep all their directories in one place.
 const MAX_NEIGHBOURS: usize = 64;
 
-/// Updates the metadata files if they are outdated because another program or an operator has changed the directory.
+/// Updates the metadata files if they are outdated because another program or an operator has changed the
+/// directory.
 pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     if !start.has_identity {
@@ -33,8 +34,8 @@ pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), 
     Ok(())
 }
 
-/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id, and the replica later adopts
-/// the set's identity from a majority of the members [V7-45].
+/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id,
+/// and the replica later adopts the set's identity from a majority of the members [V7-45].
 ///
 /// # Errors
 /// When the directory belongs to a member that is not in the given list, or cannot be examined.
@@ -66,7 +67,8 @@ pub(crate) fn open_identity(
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
     let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
-    // The directory counts as empty if it belonged to another member, and a script has deleted that member's history.
+    // The directory counts as empty if it belonged to another member, and a script has deleted that member's
+    // history.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
     let own_record = if is_reused { None } else { known };
@@ -91,8 +93,8 @@ pub(crate) fn open_identity(
     };
     let known = record.identity;
     let was_cleaned = record.past.is_cleaned;
-    // Detect that `ChangeReplicaSet` has added this member to an existing configuration. The member never voted in that configuration, so
-    // it cannot have lost a promise.
+    // Detect that `ChangeReplicaSet` has added this member to an existing configuration. The member never
+    // voted in that configuration, so it cannot have lost a promise.
     let is_named = |configuration: &Configuration| {
         let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
         let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
@@ -122,8 +124,8 @@ pub(crate) fn open_identity(
              (see docs/RECOVERY.md#an-old-directory)",
             known.member
         );
-        // Mark the log as incomplete first, and replace the identity second. In the opposite order, a crash in between would leave no sign
-        // that the directory came from another member.
+        // Mark the log as incomplete first, and replace the identity second. In the opposite order, a crash
+        // in between would leave no sign that the directory came from another member.
         directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
         record.generation = 0;
@@ -151,8 +153,8 @@ pub(crate) fn open_identity(
     Ok(record)
 }
 
-/// Returns whether an external script has deleted this member's logs and checkpoints, possibly replacing them with another member's
-/// checkpoint. Also returns the header of the newest checkpoint [V7-55].
+/// Returns whether an external script has deleted this member's logs and checkpoints, possibly replacing them
+/// with another member's checkpoint. Also returns the header of the newest checkpoint [V7-55].
 fn examine_history(
     directory: &Directory,
     known: Option<&DirectoryRecord>,
@@ -169,8 +171,9 @@ fn examine_history(
         )
     };
     let owner = known.map_or(own, |known| known.identity.member);
-    // A checkpoint written by another member suggests that a script has copied it here. This holds only if a replica has already run in
-    // this directory, because a freshly restored backup contains such a checkpoint too.
+    // A checkpoint written by another member suggests that a script has copied it here. This holds only if a
+    // replica has already run in this directory, because a freshly restored backup contains such a checkpoint
+    // too.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
@@ -184,22 +187,23 @@ fn examine_history(
     ))
 }
 
-/// The result of comparing the member list given at startup with the list recorded for the first configuration.
+/// The result of comparing the member list given at startup with the list recorded for the first
+/// configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GivenList {
     /// The given list equals the recorded list, extends it, or is not used.
     Fits,
     /// The given list adds members to a set with one member.
     GrowsSoleMember,
-    /// The given list conflicts with the recorded list: it omits a member, or it differs in any way while a checkpoint exists. The replica
-    /// uses the checkpoint's members if it can load a checkpoint. Otherwise it starts only to discover a later configuration, to which the
-    /// given list may belong.
+    /// The given list conflicts with the recorded list: it omits a member, or it differs in any way while a
+    /// checkpoint exists. The replica uses the checkpoint's members if it can load a checkpoint. Otherwise it
+    /// starts only to discover a later configuration, to which the given list may belong.
     Other,
 }
 
-/// Compares the list of members that the caller passes at startup with the list stored in the directory. The caller's list is used until
-/// the first checkpoint. It may only grow, because dropping a member could allow a second majority. A longer list is stored before it is
-/// used [V7-54].
+/// Compares the list of members that the caller passes at startup with the list stored in the directory. The
+/// caller's list is used until the first checkpoint. It may only grow, because dropping a member could allow
+/// a second majority. A longer list is stored before it is used [V7-54].
 pub(crate) fn check_list(
     start: &Start<'_>,
     directory: &Directory,
@@ -214,8 +218,8 @@ pub(crate) fn check_list(
     };
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     let has_grown = recorded.iter().all(|entry| given.contains(entry));
-    // Versions 1 and 2 can change their members only by a restart with another list. That list is stored too, because the first start with
-    // version 3 is compared with it.
+    // Versions 1 and 2 can change their members only by a restart with another list. That list is stored too,
+    // because the first start with version 3 is compared with it.
     let may_differ = record.past.is_cleaned || !start.version.has_configuration();
     if !files.checkpoints.is_empty() {
         return Ok(if may_differ { GivenList::Fits } else { GivenList::Other });
@@ -230,10 +234,12 @@ pub(crate) fn check_list(
     Ok(GivenList::Fits)
 }
 
-/// Handles a one-member set that restarts with a longer member list. If the member's log is complete, the member founds the larger set.
+/// Handles a one-member set that restarts with a longer member list. If the member's log is complete, the
+/// member founds the larger set.
 ///
-/// The added members may start from that log even if they are a majority, because the sole member has the whole history and has never voted
-/// with the longer list. A single write persists both the list and the founding, because startup may be interrupted [V7-54].
+/// The added members may start from that log even if they are a majority, because the sole member has the
+/// whole history and has never voted with the longer list. A single write persists both the list and the
+/// founding, because startup may be interrupted [V7-54].
 pub(crate) fn found_longer_list(
     given: &MemberSet,
     directory: &Directory,
@@ -250,7 +256,8 @@ pub(crate) fn found_longer_list(
         .map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })
 }
 
-/// Writes the identity file. A failure is only logged, because the replica writes the file again before it relies on the contents.
+/// Writes the identity file. A failure is only logged, because the replica writes the file again before it
+/// relies on the contents.
 fn write_identity(directory: &Directory, record: &DirectoryRecord) {
     if let Err(error) = directory.write_record(record) {
         tracing::error!(%error, "the identity file cannot be written");
@@ -265,8 +272,9 @@ fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
     }
 }
 
-/// Detects that this replica's member id has been changed. If the directory `own` has no history, returns a sibling directory that has one.
-/// A sibling qualifies only if its owner is not in the member list, and if the port that it has recorded, if any, is this replica's port.
+/// Detects that this replica's member id has been changed. If the directory `own` has no history, returns a
+/// sibling directory that has one. A sibling qualifies only if its owner is not in the member list, and if
+/// the port that it has recorded, if any, is this replica's port.
 pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let disk = &**start.disk;
     let has_history = |path: &Path| {
@@ -356,7 +364,8 @@ mod tests {
         (record, list)
     }
 
-    /// Otherwise the directory would pass for one that never had an identity, and could take the log of another set [V7-45].
+    /// Otherwise the directory would pass for one that never had an identity, and could take the log of
+    /// another set [V7-45].
     #[test]
     fn a_damaged_identity_file_is_remembered_across_restarts() {
         let (disk, directory) = directory_with_log();

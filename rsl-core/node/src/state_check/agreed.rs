@@ -1,4 +1,5 @@
-//! Compares this member's state with the digests in the log. Only this comparison decides whether a state is wrong [V7-58].
+//! Compares this member's state with the digests in the log. Only this comparison decides whether a state is
+//! wrong [V7-58].
 
 use crate::service_data::{Basis, DigestRecord};
 use crate::types::{Decree, RareBranch};
@@ -6,7 +7,8 @@ use crate::types::{Decree, RareBranch};
 /// How a build computes the digest of its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DigestKind {
-    /// `version` is the service version of this build. `since` is the oldest service version that computes the same digest.
+    /// `version` is the service version of this build. `since` is the oldest service version that computes
+    /// the same digest.
     pub(crate) version: u32,
     pub(crate) since: u32,
     /// See [`Traits::digest_scheme`](crate::replicated::Traits::digest_scheme).
@@ -19,7 +21,8 @@ impl DigestKind {
         self.scheme == other.scheme && self.since.max(other.since) <= self.version.min(other.version)
     }
 
-    /// Whether this build computes its digest in the same way as the log's digest `record`, and must therefore match it.
+    /// Whether this build computes its digest in the same way as the log's digest `record`, and must
+    /// therefore match it.
     pub(crate) fn is_bound_by(self, record: DigestRecord) -> bool {
         self.scheme == record.scheme && (self.since..=self.version).contains(&record.since)
     }
@@ -29,19 +32,19 @@ impl DigestKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) record: DigestRecord,
-    /// If true, the member neither serves clients nor leads. If false, its digest only differs from an older build's, and the member keeps
-    /// serving but reports that it is not ready.
+    /// If true, the member neither serves clients nor leads. If false, its digest only differs from an older
+    /// build's, and the member keeps serving but reports that it is not ready.
     pub(crate) stops: bool,
 }
 
-/// The stored result of comparing a state on disk with the digests in the log. A state in memory needs none, because replaying the log
-/// repeats the comparison.
+/// The stored result of comparing a state on disk with the digests in the log. A state in memory needs none,
+/// because replaying the log repeats the comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredVerdict {
     /// The value of [`Agreement::applied_by`] if it exceeds the version of the set, and otherwise 0.
     pub(crate) applied_by: u32,
-    /// If `is_contradicted` is true, the digest that the state failed to match. Otherwise a digest of the current state, valid until the
-    /// next batch.
+    /// If `is_contradicted` is true, the digest that the state failed to match. Otherwise a digest of the
+    /// current state, valid until the next batch.
     pub(crate) record: Option<DigestRecord>,
     pub(crate) is_contradicted: bool,
     /// See [`Agreement::is_certain`].
@@ -53,35 +56,41 @@ pub(crate) struct StoredVerdict {
 pub(crate) struct Agreement {
     /// How this build computes its digest. `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
-    /// The decree of the last digest in the log that execution has processed, even if this build need not match that digest.
+    /// The decree of the last digest in the log that execution has processed, even if this build need not
+    /// match that digest.
     executed: Decree,
-    /// `expected` is the newest digest in the log that a majority or an operator has declared correct. `objection` is a later digest, from
-    /// an older build that disagrees with a newer build. Execution may not have reached the decree of either digest yet.
+    /// `expected` is the newest digest in the log that a majority or an operator has declared correct.
+    /// `objection` is a later digest, from an older build that disagrees with a newer build. Execution may
+    /// not have reached the decree of either digest yet.
     expected: Option<DigestRecord>,
     objection: Option<DigestRecord>,
-    /// The decree of the newest digest that was found in the log at startup. The replay takes no digests before that decree.
+    /// The decree of the newest digest that was found in the log at startup. The replay takes no digests
+    /// before that decree.
     at_start: Decree,
     /// The last digest from the log with which the state was compared.
     compared: Option<DigestRecord>,
-    /// The decree of the newest digest in the log that the state has matched, or that this build is not required to match. A digest counts
-    /// only if a majority or an operator has declared it correct.
+    /// The decree of the newest digest in the log that the state has matched, or that this build is not
+    /// required to match. A digest counts only if a majority or an operator has declared it correct.
     pub(crate) reproduced: Decree,
     /// The newest of those digests that the state has really been compared with.
     pub(crate) matched: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
-    /// True if the state matched one digest in the log and then, with the same build, failed to match a later one. The fault is then in the
-    /// state, not in the digest function.
+    /// True if the state matched one digest in the log and then, with the same build, failed to match a later
+    /// one. The fault is then in the state, not in the digest function.
     is_certain: bool,
-    /// True if the digest mismatch was loaded from the store at startup. A previous build's digest function may then be the cause.
+    /// True if the digest mismatch was loaded from the store at startup. A previous build's digest function
+    /// may then be the cause.
     is_inherited: bool,
-    /// The highest service version that has applied commands since the state last matched a digest. A state on disk persists this value, so
-    /// that after a rollback the older build is not blamed for the newer build's errors.
+    /// The highest service version that has applied commands since the state last matched a digest. A state
+    /// on disk persists this value, so that after a rollback the older build is not blamed for the newer
+    /// build's errors.
     pub(crate) applied_by: u32,
-    /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded digest is ignored.
+    /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded
+    /// digest is ignored.
     pub(crate) is_chosen: bool,
-    /// A checkpoint is needed at this decree or later. An operator declared the state at this decree correct, and a replay might not
-    /// reproduce that state.
+    /// A checkpoint is needed at this decree or later. An operator declared the state at this decree correct,
+    /// and a replay might not reproduce that state.
     pub(crate) to_save: Decree,
 }
 
@@ -103,21 +112,22 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// Returns the newest digest in the log that a majority or an operator has declared correct. Returns `None` if that digest was logged
-    /// before startup, or belongs to a decree after `now`.
+    /// Returns the newest digest in the log that a majority or an operator has declared correct. Returns
+    /// `None` if that digest was logged before startup, or belongs to a decree after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
             .filter(|record| self.at_start < record.decree && record.decree <= now)
             .map(|record| record.digest)
     }
 
-    /// Whether the log has a digest from an older build that differs from a newer build's digest, and neither a majority nor an operator
-    /// has decided which is correct.
+    /// Whether the log has a digest from an older build that differs from a newer build's digest, and neither
+    /// a majority nor an operator has decided which is correct.
     pub(crate) const fn is_disputed(&self) -> bool {
         self.objection.is_some()
     }
 
-    /// The version of a newer build that changed this state before a rollback, unless the state has matched a digest since.
+    /// The version of a newer build that changed this state before a rollback, unless the state has matched a
+    /// digest since.
     pub(crate) fn withdrawn_build(&self) -> Option<u32> {
         self.kind.filter(|kind| self.applied_by > kind.version).map(|_| self.applied_by)
     }
@@ -127,14 +137,15 @@ impl Agreement {
         if self.is_chosen {
             return None;
         }
-        // A mismatch with an older build's digest does not stop a newer build. If this build is not newer, the mismatch comes from a newer
-        // build that wrote the store and was then rolled back. In that case the member stops.
+        // A mismatch with an older build's digest does not stop a newer build. If this build is not newer,
+        // the mismatch comes from a newer build that wrote the store and was then rolled back. In that case
+        // the member stops.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
         Some(Verdict { record, stops: !waits })
     }
 
-    /// Registers a digest from the log, for comparison with the state. The state may not have reached the digest's decree yet. If the log
-    /// has two digests for one decree, only the first counts.
+    /// Registers a digest from the log, for comparison with the state. The state may not have reached the
+    /// digest's decree yet. If the log has two digests for one decree, only the first counts.
     pub(crate) fn expect(&mut self, record: DigestRecord) {
         if record.decree <= self.newest_expected() || !self.is_bound_by(record) {
             return;
@@ -148,12 +159,14 @@ impl Agreement {
         }
     }
 
-    /// Remembers the decree of the newest digest that is in the log at startup. Called after the replica has scanned its log for digests.
+    /// Remembers the decree of the newest digest that is in the log at startup. Called after the replica has
+    /// scanned its log for digests.
     pub(crate) fn begin_replay(&mut self) {
         self.at_start = self.newest_expected();
     }
 
-    /// Returns whether to compute the digest at `decree`. `None` means that the digest is optional, so the caller may skip it to save time.
+    /// Returns whether to compute the digest at `decree`. `None` means that the digest is optional, so the
+    /// caller may skip it to save time.
     pub(crate) fn needs_digest(&self, decree: Decree) -> Option<bool> {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
         if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
@@ -163,7 +176,8 @@ impl Agreement {
         }
     }
 
-    /// Compares a newly computed digest of the state with the log's digest for the same decree, if the log's digest is already known.
+    /// Compares a newly computed digest of the state with the log's digest for the same decree, if the log's
+    /// digest is already known.
     pub(crate) fn take_digest(&mut self, decree: Decree, digest: u64) {
         if let Some(record) =
             [self.expected, self.objection].into_iter().flatten().find(|record| record.decree == decree)
@@ -172,8 +186,8 @@ impl Agreement {
         }
     }
 
-    /// Handles a digest in the log when execution reaches it. `digest` is this member's own digest at `record.decree`, if this member has
-    /// computed one.
+    /// Handles a digest in the log when execution reaches it. `digest` is this member's own digest at
+    /// `record.decree`, if this member has computed one.
     pub(crate) fn execute(&mut self, record: DigestRecord, digest: Option<u64>) {
         if record.decree <= self.executed {
             return;
@@ -236,15 +250,15 @@ impl Agreement {
         }
     }
 
-    /// Returns a digest from the log that should match the state at decree `now`. The digest must not be older than `changed_at`, the
-    /// decree of the last command.
+    /// Returns a digest from the log that should match the state at decree `now`. The digest must not be
+    /// older than `changed_at`, the decree of the last command.
     pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
         self.expected
             .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
     }
 
-    /// Restores the result of the digest comparison that a state on disk has saved. Returns the decree of a digest in the log that the
-    /// loaded state must match, if any.
+    /// Restores the result of the digest comparison that a state on disk has saved. Returns the decree of a
+    /// digest in the log that the loaded state must match, if any.
     pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
         self.applied_by = self.applied_by.max(stored.applied_by);
         // A new way to compute the digest does not repair a state.

@@ -11,22 +11,25 @@ use crate::wire::Checked;
 /// The number of newest digests that a member keeps and reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
 
-/// After computing a digest, a member skips optional digests for a while. The pause is the duration of that computation times this factor.
+/// After computing a digest, a member skips optional digests for a while. The pause is the duration of that
+/// computation times this factor.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
-/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary computes a cheap digest itself
-/// instead of leaving it to the secondaries. A member with a state on disk recomputes a cheap digest when the set becomes idle.
+/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary
+/// computes a cheap digest itself instead of leaving it to the secondaries. A member with a state on disk
+/// recomputes a cheap digest when the set becomes idle.
 pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 
 /// What the application has done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    /// The last decree whose commands the state contains. The next two fields hold the state's time and `Rules` at that decree.
+    /// The last decree whose commands the state contains. The next two fields hold the state's time and
+    /// `Rules` at that decree.
     pub(crate) decree: Decree,
     pub(crate) time: Time,
     pub(crate) rules: Rules,
-    /// The running checksum of the answers. `answers` holds its values at the ends of decrees, and `command_checksums` holds its value
-    /// after each recent command.
+    /// The running checksum of the answers. `answers` holds its values at the ends of decrees, and
+    /// `command_checksums` holds its value after each recent command.
     pub(crate) answers: Checksums,
     pub(crate) command_checksums: CommandChecksums,
     /// The checksum of the answers in the present decree.
@@ -35,19 +38,20 @@ pub(crate) struct Applied {
     pub(crate) lacks_answers: bool,
     /// The newest digests.
     pub(crate) digests: VecDeque<(Decree, u64)>,
-    /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is how long the last digest took.
+    /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is
+    /// how long the last digest took.
     pub(crate) digest_count: u64,
     pub(crate) digest_took: Duration,
     /// The decree of the last completed digest request, whether the digest succeeded, failed or was skipped.
     pub(crate) ended_check: Decree,
-    /// The decree of the last digest that this member skipped. Cleared when the member computes a later digest. A digest in progress does
-    /// not count as skipped.
+    /// The decree of the last digest that this member skipped. Cleared when the member computes a later
+    /// digest. A digest in progress does not count as skipped.
     pub(crate) left_out: Option<Decree>,
-    /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member computes a later digest
-    /// itself [V7-65].
+    /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member
+    /// computes a later digest itself [V7-65].
     pub(crate) delegated: Option<Decree>,
-    /// The decree of the last digest that this member left to the secondaries to compute. Unlike `delegated`, it is not cleared by a later
-    /// digest.
+    /// The decree of the last digest that this member left to the secondaries to compute. Unlike `delegated`,
+    /// it is not cleared by a later digest.
     pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) has_new_commands: bool,
@@ -64,15 +68,18 @@ pub(crate) struct Applied {
     pub(crate) is_incomparable: bool,
     /// Why the last digest has failed.
     pub(crate) failed_digest: Option<String>,
-    /// The set is stalled until its new members get a first checkpoint, so it cannot agree on a digest for it.
+    /// The set is stalled until its new members get a first checkpoint, so it cannot agree on a digest for
+    /// it.
     pub(crate) owes_first_checkpoint: bool,
-    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown fields.
+    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown
+    /// fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
-    /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a digest.
+    /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a
+    /// digest.
     pub(crate) to_cover: Option<Decree>,
-    /// The decree of the newest checkpoint that this member has refused because a newer build saved it. The member must supersede it, or
-    /// the next upgrade would load the state of the withdrawn build [V7-63].
+    /// The decree of the newest checkpoint that this member has refused because a newer build saved it. The
+    /// member must supersede it, or the next upgrade would load the state of the withdrawn build [V7-63].
     pub(crate) withdrawn: Decree,
 }
 
@@ -82,7 +89,8 @@ impl Applied {
         self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
     }
 
-    /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application provides no digest.
+    /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application
+    /// provides no digest.
     pub(crate) fn reproduced(&self) -> Option<Decree> {
         let agreement = &self.agreement;
         let is_void = agreement.verdict().is_some() || self.failed_digest.is_some();
@@ -112,12 +120,14 @@ impl Applied {
         self.checked_from(self.to_check)
     }
 
-    /// The decree of the last digest that this member left to the secondaries to compute, if that digest is not in the log yet.
+    /// The decree of the last digest that this member left to the secondaries to compute, if that digest is
+    /// not in the log yet.
     pub(crate) fn unrecorded(&self) -> Option<Decree> {
         self.delegated.filter(|decree| *decree > self.agreement.newest())
     }
 
-    /// Restarts the answer checksums after `decree`, because this process did not compute the earlier answers.
+    /// Restarts the answer checksums after `decree`, because this process did not compute the earlier
+    /// answers.
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
         self.command_checksums.restart(decree);

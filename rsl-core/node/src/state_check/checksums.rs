@@ -1,14 +1,15 @@
 //! A running checksum of the committed entries, or of their answers [V7-47].
 //!
-//! Members may start the checksum at different decrees, so they compare how much it grows between two decrees. The growth is equal if they
-//! executed the same entries. All members keep samples at the same decrees: every recent decree, and for older history only the multiples
-//! of increasing powers of two.
+//! Members may start the checksum at different decrees, so they compare how much it grows between two
+//! decrees. The growth is equal if they executed the same entries. All members keep samples at the same
+//! decrees: every recent decree, and for older history only the multiples of increasing powers of two.
 
 use std::collections::VecDeque;
 
 use crate::types::Decree;
 
-/// The number of checksums that are kept in each group (level). Checksums are grouped by the number of trailing zero bits of their decree.
+/// The number of checksums that are kept in each group (level). Checksums are grouped by the number of
+/// trailing zero bits of their decree.
 const SUMS_PER_LEVEL: usize = 32;
 /// The approximate number of checksums in a sample, chosen so that the message fits into one Ethernet frame.
 const SAMPLE_SIZE: usize = 64;
@@ -20,7 +21,8 @@ pub(crate) struct Checksums {
     first: Decree,
     /// The last decree, and the running checksum after it.
     last: (Decree, u64),
-    /// The kept checksums, grouped by the number of trailing zero bits of their decree. Each group is in ascending order.
+    /// The kept checksums, grouped by the number of trailing zero bits of their decree. Each group is in
+    /// ascending order.
     levels: Vec<VecDeque<(Decree, u64)>>,
 }
 
@@ -82,14 +84,14 @@ impl Checksums {
         self.last.0
     }
 
-    /// The checksums to send to another member, in order of decree: the initial checksum, and the oldest and the newest few of each group
-    /// in `levels`.
+    /// The checksums to send to another member, in order of decree: the initial checksum, and the oldest and
+    /// the newest few of each group in `levels`.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.sample_of(SAMPLE_SIZE)
     }
 
-    /// Like [`sample`](Self::sample), but returns about `size` checksums. The oldest and the newest checksum of each group in `levels` are
-    /// always included.
+    /// Like [`sample`](Self::sample), but returns about `size` checksums. The oldest and the newest checksum
+    /// of each group in `levels` are always included.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
         let each = (size / levels().count().max(1)).max(2) - 1;
@@ -115,7 +117,8 @@ pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
     (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
 }
 
-/// Compares this replica's checksums with another member's. Returns `None` unless both have checksums for at least two common decrees.
+/// Compares this replica's checksums with another member's. Returns `None` unless both have checksums for at
+/// least two common decrees.
 pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
     let mut common =
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));
@@ -143,7 +146,8 @@ pub fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
 mod tests {
     use super::*;
 
-    /// A member that has started after `first`, and has executed up to `last`, with other requests in the decree `wrong`.
+    /// A member that has started after `first`, and has executed up to `last`, with other requests in the
+    /// decree `wrong`.
     fn member(first: u64, last: u64, wrong: u64) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(Decree(first));

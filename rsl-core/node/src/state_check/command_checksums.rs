@@ -1,5 +1,5 @@
-//! Keeps a running checksum of the application's answers, with one value for each recent command. Two members compare these values to
-//! find the first command that got different answers [V7-49].
+//! Keeps a running checksum of the application's answers, with one value for each recent command. Two members
+//! compare these values to find the first command that got different answers [V7-49].
 
 use std::collections::VecDeque;
 
@@ -7,8 +7,8 @@ use crate::engine::Limits;
 use crate::service_data::Position;
 use crate::types::Decree;
 
-/// The number of intervals into which a sample of checksums divides a range of commands. With 64, two members need three exchanges of
-/// samples to narrow a difference down to one command.
+/// The number of intervals into which a sample of checksums divides a range of commands. With 64, two members
+/// need three exchanges of samples to narrow a difference down to one command.
 pub(crate) const SAMPLE_PARTS: usize = 64;
 
 /// The commands after the first position, up to and including the second.
@@ -79,8 +79,8 @@ impl CommandChecksums {
         Some(self.entries[last].2)
     }
 
-    /// The running checksums at both ends of a span and at equal steps between them. Empty if the checksums for any part of the span are
-    /// not available.
+    /// The running checksums at both ends of a span and at equal steps between them. Empty if the checksums
+    /// for any part of the span are not available.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
         let first = self.count(from);
         let end = self.count(to);
@@ -90,7 +90,8 @@ impl CommandChecksums {
         all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// Compares another member's checksums with this member's, and returns the first span in which the answers differ.
+    /// Compares another member's checksums with this member's, and returns the first span in which the
+    /// answers differ.
     pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
         let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
         for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {
@@ -112,7 +113,8 @@ impl CommandChecksums {
 mod tests {
     use super::*;
 
-    /// A member that has applied 100 commands in each of the decrees after `first` up to 2,000, and answers otherwise from `wrong` on.
+    /// A member that has applied 100 commands in each of the decrees after `first` up to 2,000, and answers
+    /// otherwise from `wrong` on.
     fn checksums(first: u64, wrong: Option<Position>) -> CommandChecksums {
         let mut checksums = CommandChecksums::default();
         checksums.restart(Decree(first));

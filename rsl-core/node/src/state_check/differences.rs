@@ -1,4 +1,5 @@
-//! Finds the members whose running checksum differs from this replica's, and decides by majority who is right [V7-47].
+//! Finds the members whose running checksum differs from this replica's, and decides by majority who is
+//! right [V7-47].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +8,11 @@ use super::{Comparison, Decrees, Difference, compare, samples_differ};
 use crate::engine::Limits;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 
-/// When members differ, this is how long to wait for a majority to agree with either side. After that, the difference is reported as
-/// undecided.
+/// When members differ, this is how long to wait for a majority to agree with either side. After that, the
+/// difference is reported as undecided.
 pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The operator is no longer told about a diverged member once that member has been silent for this long. Running members resend their
-/// checksums at a shorter interval.
+/// The operator is no longer told about a diverged member once that member has been silent for this long.
+/// Running members resend their checksums at a shorter interval.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 
 /// What this replica knows about a peer's current process.
@@ -20,8 +21,8 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// `same` is the range of decrees in which the peer agrees with this replica. `different` is the range that contains a difference, with
-    /// the time of its discovery. The range in `different` can only shrink.
+    /// `same` is the range of decrees in which the peer agrees with this replica. `different` is the range
+    /// that contains a difference, with the time of its discovery. The range in `different` can only shrink.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
@@ -32,7 +33,8 @@ pub(crate) struct Differences {
 }
 
 impl Differences {
-    /// Makes room in `peers` for `caller`. Non-members are tracked too, because this replica may have missed a membership change.
+    /// Makes room in `peers` for `caller`. Non-members are tracked too, because this replica may have missed
+    /// a membership change.
     pub(crate) fn make_room(&mut self, caller: MemberId, members: &MemberSet, limits: &Limits) {
         let worth = |peer: &Peer| (peer.different.is_some(), peer.heard_at);
         limits.make_room(&mut self.peers, caller, |other| members.contains(other), worth);
@@ -51,7 +53,8 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
-        // The sender sends no checksums if it has diverged and stopped. It alerts the operator about that itself.
+        // The sender sends no checksums if it has diverged and stopped. It alerts the operator about that
+        // itself.
         if sample.is_empty() {
             return;
         }
@@ -59,8 +62,8 @@ impl Differences {
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
 
-    /// Drops the peers' checksums after a membership change, except for members that are known to differ. Earlier releases do not hash
-    /// membership changes, so checksums cannot be compared across one.
+    /// Drops the peers' checksums after a membership change, except for members that are known to differ.
+    /// Earlier releases do not hash membership changes, so checksums cannot be compared across one.
     pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
@@ -75,8 +78,9 @@ impl Differences {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
-    /// Returns the history hashes that one peer has reported. Only lists that contain a hash for `decree` qualify, and the list that starts
-    /// earliest is chosen. The result is empty if no list qualifies, or if another qualifying list contradicts the chosen one.
+    /// Returns the history hashes that one peer has reported. Only lists that contain a hash for `decree`
+    /// qualify, and the list that starts earliest is chosen. The result is empty if no list qualifies, or if
+    /// another qualifying list contradicts the chosen one.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
@@ -88,12 +92,12 @@ impl Differences {
             .unwrap_or_default()
     }
 
-    /// Compares this replica's checksums with those that the other members last sent. This replica may have executed more decrees since
-    /// their checksums arrived.
+    /// Compares this replica's checksums with those that the other members last sent. This replica may have
+    /// executed more decrees since their checksums arrived.
     pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
-            // If a range of decrees is already known to contain a difference, only checksums that start before the range can narrow it.
-            // Checksums that start later may miss the first differing decree.
+            // If a range of decrees is already known to contain a difference, only checksums that start
+            // before the range can narrow it. Checksums that start later may miss the first differing decree.
             let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
             match (compare(&own, &peer.sample), &mut peer.different) {
                 (Some(Comparison::Same(first, last)), None) => {
@@ -174,7 +178,8 @@ mod tests {
         MemberSet { nodes: (0..count).map(node).collect(), ..MemberSet::default() }
     }
 
-    /// What member 0 of `count` concludes after `waited`. The first members have executed `fifths`, and the others are silent.
+    /// What member 0 of `count` concludes after `waited`. The first members have executed `fifths`, and the
+    /// others are silent.
     fn judged(count: usize, fifths: &[u64], waited: Duration) -> Option<Difference> {
         let (mut differences, now, members) = (Differences::default(), Instant(0), members(count));
         for (place, fifth) in fifths.iter().enumerate().skip(1) {

@@ -22,8 +22,9 @@ pub(crate) enum Difference {
     Undecided(MemberId, Decrees),
     /// This replica has diverged: a majority agrees on a different value.
     Own(Decrees),
-    /// This replica's state does not match a digest in the log. The alert tells the operator to use `next_version` as the service's version
-    /// if the digest was changed on purpose. It is `None` if that advice would lose a saved value.
+    /// This replica's state does not match a digest in the log. The alert tells the operator to use
+    /// `next_version` as the service's version if the digest was changed on purpose. It is `None` if that
+    /// advice would lose a saved value.
     Verdict { verdict: Verdict, next_version: Option<u32> },
 }
 
@@ -123,7 +124,8 @@ fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Opt
     )
 }
 
-/// Sorts the findings, and returns the difference for which this replica must stop now. `stopped_for` is the difference for which it has stopped already.
+/// Sorts the findings, and returns the difference for which this replica must stop now. `stopped_for` is the
+/// difference for which it has stopped already.
 pub(crate) fn cause_to_stop(
     findings: &mut Vec<Finding>,
     stopped_for: Option<(Subject, Decrees)>,
@@ -134,8 +136,8 @@ pub(crate) fn cause_to_stop(
         _ => None,
     };
     let Some((subject, decrees)) = stopped_for else { return findings.iter().find_map(cause) };
-    // If the replica has stopped because it diverged, keep only the differences in the answers to commands. Those identify the
-    // first command whose result differs.
+    // If the replica has stopped because it diverged, keep only the differences in the answers to commands.
+    // Those identify the first command whose result differs.
     findings.retain(|finding| {
         finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
     });

@@ -1,7 +1,8 @@
 //! The hash of the committed history [V7-47].
 //!
-//! The hash covers requests and changes of the members, and continues across restarts and copies of checkpoints. It begins anew only at a
-//! checkpoint that came without a hash. The history before that checkpoint is then unknown.
+//! The hash covers requests and changes of the members, and continues across restarts and copies of
+//! checkpoints. It begins anew only at a checkpoint that came without a hash. The history before that
+//! checkpoint is then unknown.
 
 use std::collections::VecDeque;
 
@@ -31,7 +32,8 @@ fn checksum_of(vote: &Vote) -> u64 {
 }
 
 impl History {
-    /// Resumes the history hash at the checkpoint of `decree`. If `known` has no hash for that decree, hashing restarts from 0.
+    /// Resumes the history hash at the checkpoint of `decree`. If `known` has no hash for that decree,
+    /// hashing restarts from 0.
     pub(crate) fn resume(decree: Decree, known: &[(Decree, u64)]) -> History {
         let known = known.iter().position(|(at, _)| *at == decree).map(|place| &known[..=place]);
         let sums = Checksums::resume(known.unwrap_or(&[(decree, 0)]));
@@ -77,8 +79,9 @@ impl History {
         matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
-    /// Returns whether another member's hashes prove that its history equals this replica's. The matching range must contain a request or
-    /// cover the whole history, because two diverged sets also match while both are idle.
+    /// Returns whether another member's hashes prove that its history equals this replica's. The matching
+    /// range must contain a request or cover the whole history, because two diverged sets also match while
+    /// both are idle.
     pub(crate) fn is_confirmed_by(&self, theirs: &[(Decree, u64)]) -> bool {
         let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
             return false;
@@ -96,16 +99,16 @@ impl History {
         hashes
     }
 
-    /// The log hashes that this replica reports to other members. They are taken at the checkpoint's decree, at the last decree, and at the
-    /// last decree rounded down to multiples of 4, 16, 64 and so on.
+    /// The log hashes that this replica reports to other members. They are taken at the checkpoint's decree,
+    /// at the last decree, and at the last decree rounded down to multiples of 4, 16, 64 and so on.
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
         let rounded =
             (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
         self.at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
-    /// Returns this replica's hashes at the decrees in `theirs`, so that a lagging member has hashes to compare. Returns `None` if that
-    /// member is ahead.
+    /// Returns this replica's hashes at the decrees in `theirs`, so that a lagging member has hashes to
+    /// compare. Returns `None` if that member is ahead.
     pub(crate) fn answer(&self, theirs: &[(Decree, u64)]) -> Option<HistorySample> {
         let is_behind = theirs.last().is_some_and(|(last, _)| *last <= self.last());
         is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
@@ -116,8 +119,8 @@ impl History {
         self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
-    /// Removes from `sample` the hashes that precede the last membership change. Earlier releases do not hash membership changes, so hashes
-    /// cannot be compared across such a change.
+    /// Removes from `sample` the hashes that precede the last membership change. Earlier releases do not hash
+    /// membership changes, so hashes cannot be compared across such a change.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample
@@ -130,13 +133,14 @@ impl History {
         )
     }
 
-    /// A value that identifies this history when the replica fetches entries starting at `from`. It combines the decree at which hashing
-    /// began with the hash of the entries before `from`. 0 means unknown.
+    /// A value that identifies this history when the replica fetches entries starting at `from`. It combines
+    /// the decree at which hashing began with the hash of the entries before `from`. 0 means unknown.
     pub(crate) fn proof(&self, from: Decree) -> u64 {
         self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
     }
 
-    /// Whether another member's [history value](Self::proof) shows that it has committed different entries before `from`.
+    /// Whether another member's [history value](Self::proof) shows that it has committed different entries
+    /// before `from`.
     pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
         let own = self.proof(from);
         own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof

@@ -1,6 +1,8 @@
 //! Decides whether this member's state is right [V7-47] [V7-49] [V7-58].
 //!
-//! The members compare three things. For the committed requests and for the answers, they exchange running checksums, and a majority decides who differs. For the state, the primary writes an agreed digest to the log, and each member compares its own digest with that one.
+//! The members compare three things. For the committed requests and for the answers, they exchange running
+//! checksums, and a majority decides who differs. For the state, the primary writes an agreed digest to the
+//! log, and each member compares its own digest with that one.
 //!
 //! This folder has the facts and the judges:
 //!

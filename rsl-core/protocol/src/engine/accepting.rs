@@ -1,4 +1,5 @@
-//! The procedures of an acceptor: accept a vote, promise a ballot, log both, and hand the chosen votes to the application.
+//! The procedures of an acceptor: accept a vote, promise a ballot, log both, and hand the chosen votes to the
+//! application.
 
 use super::acceptor::{PositiveAnswer, can_outbid};
 use super::claims::{Claim, Subject};
@@ -29,8 +30,8 @@ impl Engine {
         if self.proposer.is_relinquishing() || self.cx.stopped {
             return;
         }
-        // Tracks the connection that still needs an acknowledgement. If consecutive votes arrive on one connection, only the last vote is
-        // acknowledged [PROTO-80] [HARD-327].
+        // Tracks the connection that still needs an acknowledgement. If consecutive votes arrive on one
+        // connection, only the last vote is acknowledged [PROTO-80] [HARD-327].
         let mut unanswered: Option<Origin> = None;
         let mut accepted_any = false;
         while let Some(CachedVote { from, at, vote, was_kept }) = batch.pop_front() {
@@ -52,8 +53,9 @@ impl Engine {
             } else if place == Place::Next {
                 if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
                     if position.ballot < self.cx.promised {
-                        // The different value need not be a conflict. While catching up, this replica may have constructed and logged a
-                        // filler vote, which holds a later primary's value under the old ballot [XFER-16].
+                        // The different value need not be a conflict. While catching up, this replica may
+                        // have constructed and logged a filler vote, which holds a later primary's value
+                        // under the old ballot [XFER-16].
                         self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
                     } else {
                         // The sender has proposed two values under one ballot [DEC-21].
@@ -75,9 +77,9 @@ impl Engine {
                 {
                     self.stand_after_relinquish();
                 }
-                // The other members serve only the votes that are on their disks. A replica that is quicker than those
-                // disks could never fetch this vote, and would always be one vote behind. So it keeps the vote once,
-                // and drops it if fetching has not closed the gap.
+                // The other members serve only the votes that are on their disks. A replica that is quicker
+                // than those disks could never fetch this vote, and would always be one vote behind. So it
+                // keeps the vote once, and drops it if fetching has not closed the gap.
                 if !was_kept {
                     batch.push_front(CachedVote { from, at, vote, was_kept: true });
                     self.acceptor.keep_cached_votes(batch);
@@ -96,16 +98,17 @@ impl Engine {
         }
     }
 
-    /// Returns true if pending log writes must finish before the replica accepts or proposes another vote. Waiting bounds the memory that
-    /// those writes use. It also lets a due checkpoint start, because the entry after the checkpoint must be durable first [XFER-34].
+    /// Returns true if pending log writes must finish before the replica accepts or proposes another vote.
+    /// Waiting bounds the memory that those writes use. It also lets a due checkpoint start, because the
+    /// entry after the checkpoint must be durable first [XFER-34].
     pub(super) fn has_log_backlog(&self) -> bool {
         self.cx.log.pending_len() > self.cx.settings.max_cache_len
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
     }
 
-    /// The primary has given up leadership, so this replica calls an election: at once, unless the primary has named
-    /// another successor [PROTO-84]. A candidate starts again, because its Prepare names a decree that is no longer the
-    /// newest [PROTO-96].
+    /// The primary has given up leadership, so this replica calls an election: at once, unless the primary
+    /// has named another successor [PROTO-84]. A candidate starts again, because its Prepare names a decree
+    /// that is no longer the newest [PROTO-96].
     fn elect_after_relinquish(&mut self) {
         if self.cx.role == Role::Preparing {
             self.become_secondary();
@@ -147,14 +150,16 @@ impl Engine {
             }
             return;
         }
-        // Ignore a Prepare whose ballot carries this replica's id, because only this replica may use such a ballot [PROTO-7].
+        // Ignore a Prepare whose ballot carries this replica's id, because only this replica may use such a
+        // ballot [PROTO-7].
         if position.ballot.member == self.cx.settings.member {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // A candidate that is not ahead of this replica has reached a majority without the member that this replica is fetching from.
-            // The fetch is then unnecessary, so cancel it. If fetches were not cancelled, one unresponsive member could block the others
-            // one after another, and no majority would ever be free to elect a primary [XFER-53].
+            // A candidate that is not ahead of this replica has reached a majority without the member that
+            // this replica is fetching from. The fetch is then unnecessary, so cancel it. If fetches were not
+            // cancelled, one unresponsive member could block the others one after another, and no majority
+            // would ever be free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -162,11 +167,12 @@ impl Engine {
             {
                 self.initialize();
             }
-            // Buffer the Prepare until the current round of status queries ends. If the set still uses legacy elections, drop the Prepare
-            // instead, as the legacy library does [V7-57].
+            // Buffer the Prepare until the current round of status queries ends. If the set still uses legacy
+            // elections, drop the Prepare instead, as the legacy library does [V7-57].
             if newest.is_linked || self.cx.settings.fast_failover {
                 self.leadership.keep_rival(&self.cx, from, &prepare);
-                // Ask the candidate for its status again. It may have been down when the status round began, and its reply may be needed.
+                // Ask the candidate for its status again. It may have been down when the status round began,
+                // and its reply may be needed.
                 self.repeat_status_query(prepare.header.member);
             }
             return self.admission.keep_prepare(from, prepare);
@@ -191,14 +197,14 @@ impl Engine {
             return;
         }
         let claim = Claim::Position(position);
-        // Act on the refusal of any vote in flight, not only the newest. The refusing member may never reach the newest vote, and the
-        // primary may need that member for a majority.
+        // Act on the refusal of any vote in flight, not only the newest. The refusing member may never reach
+        // the newest vote, and the primary may need that member for a majority.
         let is_in_flight =
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
         let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
         let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
-        // As in the legacy library, a primary steps down when a member first refuses a vote in flight. With fast fail-over it does not,
-        // because the pre-vote might prevent the election of a successor.
+        // As in the legacy library, a primary steps down when a member first refuses a vote in flight. With
+        // fast fail-over it does not, because the pre-vote might prevent the election of a successor.
         let gives_way = !is_late
             && !self.cx.settings.fast_failover
             && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
@@ -218,8 +224,9 @@ impl Engine {
         if position.decree <= self.cx.accepted.decree() && position.ballot <= self.cx.promised {
             return;
         }
-        // This replica trusts a member's first refusal, and steps down or raises its promise. If that refusal proves wrong, later refusals
-        // from the same member are ignored as long as a majority replies [HARD-391].
+        // This replica trusts a member's first refusal, and steps down or raises its promise. If that refusal
+        // proves wrong, later refusals from the same member are ignored as long as a majority
+        // replies [HARD-391].
         if self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal) {
             if matches!(self.cx.role, Role::Primary | Role::Preparing) {
                 self.on_objection(header.member, claim);
@@ -230,17 +237,17 @@ impl Engine {
         if position.decree > self.cx.accepted.decree() {
             self.initialize();
         } else {
-            // Promise the higher ballot, as if a Prepare for it had arrived. The log record uses the protocol version of the
-            // refusal [WIRE-108].
+            // Promise the higher ballot, as if a Prepare for it had arrived. The log record uses the protocol
+            // version of the refusal [WIRE-108].
             let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*header };
             self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
             self.become_secondary();
         }
     }
 
-    /// Accepts a vote for the current or the next decree (ACCEPT in the specification). Without pipelining, a vote for the next decree
-    /// implies that the previous decree is committed [PROTO-66]. A linked (pipelined) vote states the last committed decree
-    /// explicitly [V7-15].
+    /// Accepts a vote for the current or the next decree (ACCEPT in the specification). Without pipelining, a
+    /// vote for the next decree implies that the previous decree is committed [PROTO-66]. A linked
+    /// (pipelined) vote states the last committed decree explicitly [V7-15].
     pub(super) fn accept(&mut self, vote: Vote, received_at: Option<Instant>) {
         let is_linked = vote.is_linked();
         assert!(
@@ -273,8 +280,8 @@ impl Engine {
         }
     }
 
-    /// Appends a vote to the log, unless it repeats the accepted vote (LOGV in the specification). Returns the number of the append that
-    /// holds the vote [PROTO-67].
+    /// Appends a vote to the log, unless it repeats the accepted vote (LOGV in the specification). Returns
+    /// the number of the append that holds the vote [PROTO-67].
     pub(super) fn log_vote(&mut self, vote: Vote, received_at: Option<Instant>) -> AppendSeq {
         let current = self.cx.accepted.position();
         if vote.position() == current {
@@ -290,8 +297,8 @@ impl Engine {
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if replaces_values(&self.cx, &vote) {
             RareBranch::ValuesReplaced.reached();
-            // This vote replaces votes with other values, and no other log record shows that they are invalid. So write it twice, to
-            // survive the loss of a disk page [V7-21].
+            // This vote replaces votes with other values, and no other log record shows that they are
+            // invalid. So write it twice, to survive the loss of a disk page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
         self.membership.note_defunct(
@@ -308,8 +315,8 @@ impl Engine {
         seq
     }
 
-    /// Starts a new log file with the vote for `decree` if the current file is full or a checkpoint is due. Returns the new file's name
-    /// [XFER-28] [STOR-23].
+    /// Starts a new log file with the vote for `decree` if the current file is full or a checkpoint is due.
+    /// Returns the new file's name [XFER-28] [STOR-23].
     fn start_log_if_due(&mut self, decree: Decree, accepted: Decree) -> Option<Decree> {
         if !self.checkpoints.new_log_is_due(&self.cx, decree, accepted) {
             return None;
@@ -318,17 +325,17 @@ impl Engine {
         Some(decree)
     }
 
-    /// Promises the ballot of `prepare` and logs the promise, unless that ballot is already promised (LOGP in the
-    /// specification) [PROTO-68].
+    /// Promises the ballot of `prepare` and logs the promise, unless that ballot is already promised (LOGP in
+    /// the specification) [PROTO-68].
     pub(super) fn log_promise(&mut self, mut prepare: Prepare) {
         let ballot = prepare.header.ballot;
         assert!(ballot >= self.cx.promised, "promises never fall [PROTO-14]");
         if ballot > self.cx.promised {
             let checkpoint = self.checkpoints.current().0;
             if checkpoint >= self.cx.accepted.decree() && checkpoint > Decree::ZERO {
-                // A copied checkpoint is ahead of the log [XFER-27], so log the promise under a decree after the checkpoint. A legacy
-                // replica would crash at every start if a log record that the checkpoint covers had a higher ballot than the
-                // checkpoint [HARD-368].
+                // A copied checkpoint is ahead of the log [XFER-27], so log the promise under a decree after
+                // the checkpoint. A legacy replica would crash at every start if a log record that the
+                // checkpoint covers had a higher ballot than the checkpoint [HARD-368].
                 prepare.header.decree = prepare.header.decree.max(checkpoint.next());
             }
             self.append(Record::Prepare(prepare), None);
@@ -342,8 +349,8 @@ impl Engine {
         seq
     }
 
-    /// Raises the promised ballot (RAISE in the specification). Also postpones this replica's next election, so that the candidate has time
-    /// to win [PROTO-69].
+    /// Raises the promised ballot (RAISE in the specification). Also postpones this replica's next election,
+    /// so that the candidate has time to win [PROTO-69].
     fn raise_promise(&mut self, ballot: Ballot) {
         if ballot > self.cx.promised {
             self.cx.promised = ballot;
@@ -351,8 +358,8 @@ impl Engine {
         }
     }
 
-    /// Commits `vote` and hands it to the application (PASS in the specification). A second call for the same decree does not execute it
-    /// again, and decree 0 is never executed [PROTO-70] [PROTO-134].
+    /// Commits `vote` and hands it to the application (PASS in the specification). A second call for the same
+    /// decree does not execute it again, and decree 0 is never executed [PROTO-70] [PROTO-134].
     pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let decree = vote.decree();
         let version = vote.version();
@@ -379,9 +386,9 @@ impl Engine {
         }
     }
 
-    /// On a secondary, commits the votes that the primary has reported as chosen. Votes that change the configuration or give up leadership
-    /// are excluded. While a checkpoint is due, the newest vote is excluded too, because a checkpoint of decree N must contain the vote for
-    /// decree N + 1.
+    /// On a secondary, commits the votes that the primary has reported as chosen. Votes that change the
+    /// configuration or give up leadership are excluded. While a checkpoint is due, the newest vote is
+    /// excluded too, because a checkpoint of decree N must contain the vote for decree N + 1.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

@@ -1,4 +1,5 @@
-//! The acceptor validates ballots, caches the votes that cannot be accepted yet, and replies to votes and Prepares.
+//! The acceptor validates ballots, caches the votes that cannot be accepted yet, and replies to votes and
+//! Prepares.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,10 +14,12 @@ use super::window::Newest;
 use crate::types::{Ballot, Decree, Instant, Position};
 use crate::wire::{Header, Named, PrepareAccepted, Vote, VoteContent};
 
-/// The maximum amount by which a ballot id may exceed the highest known id. A correct candidate raises the id by only 1 [HARD-306].
+/// The maximum amount by which a ballot id may exceed the highest known id. A correct candidate raises the id
+/// by only 1 [HARD-306].
 const BALLOT_MARGIN: u32 = 1 << 20;
 
-/// The maximum amount by which a purely informational message, such as a status reply, can raise this replica's next ballot [HARD-306].
+/// The maximum amount by which a purely informational message, such as a status reply, can raise this
+/// replica's next ballot [HARD-306].
 const HINT_MARGIN: u32 = 1 << 10;
 
 /// The highest ballot id that this replica accepts or chooses [HARD-306].
@@ -27,7 +30,8 @@ pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
 pub(super) enum PositiveAnswer {
     /// A `VoteAccepted` reply. `vote` holds the decree and ballot of the acknowledged vote.
     Vote { to: Origin, vote: Position, relinquish: bool },
-    /// A `PrepareAccepted` reply. `prepare` holds the decree and ballot of the Prepare, and `newest` is the candidate's newest vote.
+    /// A `PrepareAccepted` reply. `prepare` holds the decree and ballot of the Prepare, and `newest` is the
+    /// candidate's newest vote.
     Promise { to: Origin, prepare: Position, newest: Newest },
 }
 
@@ -45,10 +49,11 @@ pub(super) struct Acceptor {
     cache: VoteCache,
     /// The number that the application attaches to the next VoteAccepted messages.
     vote_payload: u64,
-    /// Whether to acknowledge votes and Prepares. If `use_global_accept_flag` is set, the engine uses this field instead of asking the
-    /// application.
+    /// Whether to acknowledge votes and Prepares. If `use_global_accept_flag` is set, the engine uses this
+    /// field instead of asking the application.
     accept_messages: bool,
-    /// The acknowledgements and promises that wait for the application's approval, keyed by the id of the question to the application.
+    /// The acknowledgements and promises that wait for the application's approval, keyed by the id of the
+    /// question to the application.
     questions: BTreeMap<QuestionId, PositiveAnswer>,
 }
 
@@ -86,8 +91,8 @@ impl Acceptor {
         self.vote_payload
     }
 
-    /// Validates the ballot of a message, and returns false if the message must be dropped. Also tracks the highest ballot seen, so that
-    /// this replica can choose a higher one as a candidate [HARD-306].
+    /// Validates the ballot of a message, and returns false if the message must be dropped. Also tracks the
+    /// highest ballot seen, so that this replica can choose a higher one as a candidate [HARD-306].
     pub(super) fn check_ballot(
         &mut self,
         cx: &Context,
@@ -111,8 +116,8 @@ impl Acceptor {
         true
     }
 
-    /// Returns true if a correct candidate could have chosen `ballot`, which means that it is not too far above the highest known
-    /// ballot [HARD-306].
+    /// Returns true if a correct candidate could have chosen `ballot`, which means that it is not too far
+    /// above the highest known ballot [HARD-306].
     pub(super) fn is_plausible(&self, cx: &Context, ballot: Ballot) -> bool {
         let highest = cx.promised.id.max(self.highest_seen.id);
         ballot.id <= MAX_BALLOT_ID && ballot.id <= highest.saturating_add(BALLOT_MARGIN)
@@ -153,8 +158,8 @@ impl Acceptor {
         self.received_at = received_at;
     }
 
-    /// Replies to the newest accepted vote [PROTO-81]. Returns true if that vote announces that the primary is stepping down, so that an
-    /// election must follow [PROTO-84].
+    /// Replies to the newest accepted vote [PROTO-81]. Returns true if that vote announces that the primary
+    /// is stepping down, so that an election must follow [PROTO-84].
     pub(super) fn answer_accepted(&mut self, cx: &Context, out: &mut Emitter, to: &Origin) -> bool {
         let relinquish = cx.accepted.relinquish();
         if cx.accepted.ballot() < cx.promised {
@@ -167,8 +172,9 @@ impl Acceptor {
         self.answer_positively(cx, out, answer, Question::AcceptMessage { from, cookie })
     }
 
-    /// Sends an acknowledgement or a promise once the application has approved it. The application approves either through the
-    /// `accept_messages` flag or by replying to `question` [PROTO-85]. Returns true if the caller must start an election.
+    /// Sends an acknowledgement or a promise once the application has approved it. The application approves
+    /// either through the `accept_messages` flag or by replying to `question` [PROTO-85]. Returns true if the
+    /// caller must start an election.
     pub(super) fn answer_positively(
         &mut self,
         cx: &Context,
@@ -187,8 +193,8 @@ impl Acceptor {
         false
     }
 
-    /// Handles the application's decision on whether to send an acknowledgement or a promise, and sends the message if it is approved.
-    /// Returns true if the caller must start an election.
+    /// Handles the application's decision on whether to send an acknowledgement or a promise, and sends the
+    /// message if it is approved. Returns true if the caller must start an election.
     pub(super) fn on_consent(
         &mut self,
         cx: &Context,
@@ -199,13 +205,15 @@ impl Acceptor {
         self.questions.remove(&question).is_some_and(|answer| consents && self.deliver(cx, out, answer))
     }
 
-    /// Sends an acknowledgement or a promise, unless it became stale while it awaited the application's approval. Returns true if the
-    /// acknowledged vote announces that the primary is stepping down, in which case the caller must start an election.
+    /// Sends an acknowledgement or a promise, unless it became stale while it awaited the application's
+    /// approval. Returns true if the acknowledged vote announces that the primary is stepping down, in which
+    /// case the caller must start an election.
     fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> bool {
         match answer {
             PositiveAnswer::Vote { to, vote, relinquish } => {
-                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The acknowledgement of a vote with a `Link` to
-                // its predecessor also covers the earlier votes [V7-13].
+                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The
+                // acknowledgement of a vote with a `Link` to its predecessor also covers the earlier
+                // votes [V7-13].
                 let current = cx.accepted.position();
                 let is_held = current == vote || (cx.accepted.is_linked() && current.ballot == vote.ballot);
                 if is_held && cx.promised == vote.ballot {
@@ -221,7 +229,8 @@ impl Acceptor {
                 }
             }
             PositiveAnswer::Promise { to, prepare, newest } => {
-                // Reply only if this replica has promised no higher ballot since, and the candidate's log is still not behind [PROTO-15].
+                // Reply only if this replica has promised no higher ballot since, and the candidate's log is
+                // still not behind [PROTO-15].
                 if cx.promised == prepare.ballot && !newest.is_behind(&cx.newest()) {
                     let header = Header { decree: prepare.decree, ..cx.own_header(prepare.ballot) };
                     let vote = reported_vote(cx, &newest);
@@ -232,8 +241,8 @@ impl Acceptor {
         false
     }
 
-    /// Returns true if the reply to a heartbeat may also acknowledge the primary's vote for `decree`. In that case, updates the time of the
-    /// last acknowledgement.
+    /// Returns true if the reply to a heartbeat may also acknowledge the primary's vote for `decree`. In that
+    /// case, updates the time of the last acknowledgement.
     pub(super) fn renew_acknowledgement(&mut self, cx: &Context, decree: Decree) -> bool {
         let holds = cx.accepted.position() == Position::new(decree, cx.promised)
             && cx.log.all_durable()
@@ -246,7 +255,8 @@ impl Acceptor {
         holds
     }
 
-    /// Returns the reason why this replica has not acknowledged a vote recently, or `None` if it acknowledges votes without delay.
+    /// Returns the reason why this replica has not acknowledged a vote recently, or `None` if it acknowledges
+    /// votes without delay.
     pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
         let is_recent = |at: Instant| now.since(at) < cx.lately();
         if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {
@@ -278,15 +288,16 @@ impl Acceptor {
     }
 }
 
-/// Returns true if the primary may respond to `refusal` by raising its own ballot. The refusing member's log must not be ahead. Its
-/// promised ballot must not be far higher either, because large jumps could exhaust the ballot numbers.
+/// Returns true if the primary may respond to `refusal` by raising its own ballot. The refusing member's log
+/// must not be ahead. Its promised ballot must not be far higher either, because large jumps could exhaust
+/// the ballot numbers.
 pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
     refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }
 
-/// Returns the newest vote, for inclusion in a promise to a candidate. If the newest votes of both replicas carry a `Link`, the contents
-/// are omitted, because the candidate needs only the decree and ballot. The full vote could also exceed the message limit, since batching
-/// reserves no room for the `Link` [V7-17].
+/// Returns the newest vote, for inclusion in a promise to a candidate. If the newest votes of both replicas
+/// carry a `Link`, the contents are omitted, because the candidate needs only the decree and ballot. The full
+/// vote could also exceed the message limit, since batching reserves no room for the `Link` [V7-17].
 fn reported_vote(cx: &Context, candidate: &Newest) -> Vote {
     if !(candidate.is_linked && cx.accepted.is_linked()) {
         return cx.accepted.clone();

@@ -11,7 +11,8 @@ use super::input::Origin;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberSet, Node};
 use crate::wire::{Bootstrap, EncodeError, Header, Named, Vote, VoteContent};
 
-/// How often a pending `Bootstrap` call sends the member list to the other members and checks for success [WIRE-98].
+/// How often a pending `Bootstrap` call sends the member list to the other members and checks for
+/// success [WIRE-98].
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A call of Bootstrap that waits for the first primary.
@@ -37,7 +38,8 @@ pub(super) struct Bootstrapping {
 }
 
 impl Bootstrapping {
-    /// Handles the application's `Bootstrap` call [PROTO-159]. The result is reported in `Effect::BootstrapEnded`.
+    /// Handles the application's `Bootstrap` call [PROTO-159]. The result is reported in
+    /// `Effect::BootstrapEnded`.
     pub(super) fn on_call(
         &mut self,
         cx: &Context,
@@ -56,8 +58,8 @@ impl Bootstrapping {
         self.call = Some(Call { members, until, next_at: cx.now, token });
     }
 
-    /// Handles a peer's `Bootstrap` message [PROTO-164]. The message is ignored unless `remote_bootstrap` is set and the sender is in the
-    /// proposed member list [HARD-308].
+    /// Handles a peer's `Bootstrap` message [PROTO-164]. The message is ignored unless `remote_bootstrap` is
+    /// set and the sender is in the proposed member list [HARD-308].
     pub(super) fn on_message(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, message: &Bootstrap) {
         let sender = message.members.get(message.header.member);
         let sent_by_member =
@@ -70,7 +72,8 @@ impl Bootstrapping {
         let _ = self.stage(cx, &Arc::new(message.members.clone()));
     }
 
-    /// Validates a proposed first member list, and stores it in `staged`. The checks run in the order given by PROTO-160.
+    /// Validates a proposed first member list, and stores it in `staged`. The checks run in the order given
+    /// by PROTO-160.
     fn stage(&mut self, cx: &Context, members: &Arc<MemberSet>) -> Result<(), BootstrapResult> {
         if members.verify(cx.version).is_err() {
             return Err(BootstrapResult::InvalidParameter);
@@ -92,8 +95,8 @@ impl Bootstrapping {
         Ok(())
     }
 
-    /// Asks the driver to write the member list in `staged` as checkpoint 0, if this replica has no configuration
-    /// yet [PROTO-162] [STOR-52].
+    /// Asks the driver to write the member list in `staged` as checkpoint 0, if this replica has no
+    /// configuration yet [PROTO-162] [STOR-52].
     pub(super) fn persist_members(&mut self, cx: &Context, out: &mut Emitter) {
         if !self.wants_members_persisted(cx) {
             return;
@@ -120,7 +123,8 @@ impl Bootstrapping {
         unknown && self.staged.is_some() && !self.persisting
     }
 
-    /// Handles the result of writing checkpoint 0. On success, returns the initial configuration and the initial vote.
+    /// Handles the result of writing checkpoint 0. On success, returns the initial configuration and the
+    /// initial vote.
     pub(super) fn end_persisting(
         &mut self,
         cx: &Context,
@@ -142,8 +146,8 @@ impl Bootstrapping {
         Some((Configuration { number: 1, initial_decree: Decree(1), members }, first))
     }
 
-    /// Completes the pending `Bootstrap` call if it has succeeded or timed out. Otherwise resends the member list to the other
-    /// members [PROTO-159].
+    /// Completes the pending `Bootstrap` call if it has succeeded or timed out. Otherwise resends the member
+    /// list to the other members [PROTO-159].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         let bootstrapped = is_bootstrapped(cx);
         let Some(call) = &mut self.call else { return };
@@ -187,8 +191,8 @@ fn first_vote(cx: &Context) -> Result<Vote, EncodeError> {
     Vote::new(header, &VoteContent::default())
 }
 
-/// Returns true if both lists have the same members. Members are compared by id, IP address, packet port and host name. Learn ports and
-/// application ports are ignored.
+/// Returns true if both lists have the same members. Members are compared by id, IP address, packet port and
+/// host name. Learn ports and application ports are ignored.
 fn is_same_set(earlier: &MemberSet, proposed: &MemberSet) -> bool {
     let same = |a: &Node, b: &Node| {
         a.ip == b.ip && a.rsl_port == b.rsl_port && a.host_name.eq_ignore_ascii_case(&b.host_name)

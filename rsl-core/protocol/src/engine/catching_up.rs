@@ -1,4 +1,5 @@
-//! The procedures that fetch votes and checkpoints from other members, and that drop the log files which nobody needs.
+//! The procedures that fetch votes and checkpoints from other members, and that drop the log files which
+//! nobody needs.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -44,8 +45,8 @@ impl Engine {
             Role::Initializing => {
                 self.learner.note_answer(&self.cx, learn, &response);
                 let newest = self.cx.newest_in(&header);
-                // An inactive member does not count as ahead. It may have stopped because it diverged from the majority, and it then lets
-                // nobody fetch its log.
+                // An inactive member does not count as ahead. It may have stopped because it diverged from
+                // the majority, and it then lets nobody fetch its log.
                 let is_ahead =
                     response.state != Role::Inactive as u32 && self.window.is_ahead(&self.cx, &newest);
                 self.admission.note_position(&self.cx, header.member, is_ahead.then_some(newest));
@@ -54,8 +55,8 @@ impl Engine {
         }
     }
 
-    /// Acts on the status round once a majority has replied. The replica catches up from a member that is ahead, or else considers standing
-    /// for election [XFER-10].
+    /// Acts on the status round once a majority has replied. The replica catches up from a member that is
+    /// ahead, or else considers standing for election [XFER-10].
     pub(super) fn decide_round(&mut self) {
         match self.learner.judge_round(
             &self.cx,
@@ -77,7 +78,8 @@ impl Engine {
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
                 self.consider_candidacy();
             }
-            // Do nothing until the next round of status queries, because a primary is active and a member reports that it is ahead.
+            // Do nothing until the next round of status queries, because a primary is active and a member
+            // reports that it is ahead.
             RoundOutcome::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
             RoundOutcome::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
                 RareBranch::AwaitedDisks.reached();
@@ -94,9 +96,9 @@ impl Engine {
         }
     }
 
-    /// Returns how long this replica has waited for the votes that are missing before its first cached vote, or `None` if it should stop
-    /// waiting. Fetching them at once may not work, because other members serve only votes that they have persisted. An election ends the
-    /// wait [PROTO-79].
+    /// Returns how long this replica has waited for the votes that are missing before its first cached vote,
+    /// or `None` if it should stop waiting. Fetching them at once may not work, because other members serve
+    /// only votes that they have persisted. An election ends the wait [PROTO-79].
     fn wait_for_votes_in_flight(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
         let waited = self.cx.now.since(first.at);
@@ -181,7 +183,8 @@ impl Engine {
                         for vote in taken {
                             self.accept(vote, None);
                         }
-                        // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep fetching.
+                        // If the local log may be incomplete, this replica may not accept the cached votes
+                        // yet. So keep fetching.
                         if self.must_relearn() {
                             Learned::Continue
                         } else if self.acceptor.cache().is_empty()
@@ -218,8 +221,8 @@ impl Engine {
         }
     }
 
-    /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error, and starts another round of
-    /// status queries [XFER-11] [XFER-15].
+    /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error,
+    /// and starts another round of status queries [XFER-11] [XFER-15].
     fn end_learning(&mut self, caught_up: bool, empty: bool) {
         let Some(sequel) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, empty) else {
             return;
@@ -236,7 +239,8 @@ impl Engine {
         }
     }
 
-    /// Chooses another member to fetch from, using the replies of this status round, or waits for the next round [HARD-378].
+    /// Chooses another member to fetch from, using the replies of this status round, or waits for the next
+    /// round [HARD-378].
     fn try_another_source(&mut self) {
         if self.cx.role != Role::Initializing {
             return;

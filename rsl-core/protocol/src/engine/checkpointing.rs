@@ -21,20 +21,23 @@ use crate::wire::LogRange;
 
 /// The delay before retrying after a checkpoint could not be saved [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
-/// A secondary gives up its permission to save a checkpoint if it is not saving and its execution has made no progress for this long.
-/// It also does so if a write to its log takes this long.
+/// A secondary gives up its permission to save a checkpoint if it is not saving and its execution has made no
+/// progress for this long. It also does so if a write to its log takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Secondaries take turns saving checkpoints. A secondary gives up its turn once its save has exceeded both this time and twice the
-/// duration of its last successful save. The save itself continues.
+/// Secondaries take turns saving checkpoints. A secondary gives up its turn once its save has exceeded both
+/// this time and twice the duration of its last successful save. The save itself continues.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an operator's order waits for the turn, which a member with a hung save may hold [XFER-57].
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The random jitter, in percent, of the time until the first checkpoint. `NEXT_CHECKPOINT_PERCENT` applies to later checkpoints [XFER-32].
+/// The random jitter, in percent, of the time until the first checkpoint. `NEXT_CHECKPOINT_PERCENT` applies
+/// to later checkpoints [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
 const NEXT_CHECKPOINT_PERCENT: u32 = 20;
-/// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles after each failure [HARD-390].
+/// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles
+/// after each failure [HARD-390].
 const COPY_PAUSE: Duration = Duration::from_secs(60);
-/// A primary saves a checkpoint itself once `COPY_ATTEMPTS` copies have failed and it has more than `MAX_LOGS` log files [HARD-390].
+/// A primary saves a checkpoint itself once `COPY_ATTEMPTS` copies have failed and it has more than
+/// `MAX_LOGS` log files [HARD-390].
 const COPY_ATTEMPTS: u32 = 3;
 const MAX_LOGS: usize = 10;
 
@@ -52,7 +55,8 @@ struct PendingSave {
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
     current: Option<CheckpointInfo>,
-    /// The checkpoint and log range that this replica offers to the other members in place of its newest checkpoint (`current`) [V7-63].
+    /// The checkpoint and log range that this replica offers to the other members in place of its newest
+    /// checkpoint (`current`) [V7-63].
     offered: Option<LogRange>,
     /// What this replica offers because `current` or a log is damaged [XFER-56].
     substitute: Option<LogRange>,
@@ -68,12 +72,14 @@ pub(super) struct Checkpointing {
     awaited_since: Option<Instant>,
     /// Whether the primary has given this secondary permission to save a checkpoint.
     has_turn: bool,
-    /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back. Otherwise a member that
-    /// always has a checkpoint due would keep the others from saving theirs.
+    /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back.
+    /// Otherwise a member that always has a checkpoint due would keep the others from saving theirs.
     gives_turn_back: bool,
-    /// The last executed decree, and the last time at which the application was making progress, saving or idle.
+    /// The last executed decree, and the last time at which the application was making progress, saving or
+    /// idle.
     progress: (Decree, Instant),
-    /// Whether the oldest running checkpoint save is in the background, so that the application continues to execute.
+    /// Whether the oldest running checkpoint save is in the background, so that the application continues to
+    /// execute.
     is_aside: bool,
     /// The decrees of the checkpoints that the application is saving, oldest first.
     saving: VecDeque<Decree>,
@@ -81,21 +87,25 @@ pub(super) struct Checkpointing {
     saving_since: Instant,
     /// The duration of the last successful save.
     last_save: Duration,
-    /// The decree after which the application has paused, until it receives `Apply::Save` or `Apply::Release`.
+    /// The decree after which the application has paused, until it receives `Apply::Save` or
+    /// `Apply::Release`.
     held_at: Option<Decree>,
     /// After a failed save, no other save starts before this time.
     retry_at: Option<Instant>,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     copy_at: Option<Decree>,
-    /// The decree of the oldest open request for a copy. Later requests change only `copy_at`. Valid while `copy_at` is set.
+    /// The decree of the oldest open request for a copy. Later requests change only `copy_at`. Valid while
+    /// `copy_at` is set.
     first_copy_at: Decree,
     /// When to ask the secondaries for a checkpoint to copy (the specification calls this timer `Tcp`).
     query_at: Option<Instant>,
-    /// The id of the running fetch, if a checkpoint is being copied from another member as `copy_at` requests.
+    /// The id of the running fetch, if a checkpoint is being copied from another member as `copy_at`
+    /// requests.
     copying: Option<FetchId>,
     /// The number of failed copies in a row.
     copy_failures: u32,
-    /// The address that the last checkpoint was requested from. After a failed copy, other sources are preferred.
+    /// The address that the last checkpoint was requested from. After a failed copy, other sources are
+    /// preferred.
     copy_source: Option<SocketAddrV4>,
     /// The earliest time at which the next copy of a checkpoint may start.
     copy_after: Instant,
@@ -151,7 +161,8 @@ impl Checkpointing {
         self.current.map_or((Decree::ZERO, 0), |checkpoint| (checkpoint.decree, checkpoint.size))
     }
 
-    /// Whether this replica has a checkpoint. The checkpoint that stores the first member set counts, although it has no application state.
+    /// Whether this replica has a checkpoint. The checkpoint that stores the first member set counts,
+    /// although it has no application state.
     pub(super) const fn exists(&self) -> bool {
         self.current.is_some()
     }
@@ -198,7 +209,8 @@ impl Checkpointing {
         self.pending.map(|pending| pending.at)
     }
 
-    /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled or waits for a retry.
+    /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled
+    /// or waits for a retry.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
         if self.allowed && !waits { self.save_at().into_iter().chain(self.ordered).min() } else { None }
@@ -213,7 +225,8 @@ impl Checkpointing {
         self.saving.len() > usize::from(self.is_aside)
     }
 
-    /// Adopts checkpoint 0, which persists the first member set. Its size is unknown until the replica restarts [XFER-8].
+    /// Adopts checkpoint 0, which persists the first member set. Its size is unknown until the replica
+    /// restarts [XFER-8].
     pub(super) fn install_first(&mut self) {
         self.current.get_or_insert(CheckpointInfo { decree: Decree::ZERO, size: 0 });
     }
@@ -223,7 +236,8 @@ impl Checkpointing {
         self.pending.take_if(|pending| !pending.requested);
     }
 
-    /// Schedules a checkpoint after `decree`, because a client request asked for one. The application pauses after that decree [XFER-35].
+    /// Schedules a checkpoint after `decree`, because a client request asked for one. The application pauses
+    /// after that decree [XFER-35].
     pub(super) fn request_at(&mut self, decree: Decree) {
         self.pending = Some(PendingSave { at: decree, requested: true });
         self.held_at = Some(decree);
@@ -257,8 +271,8 @@ impl Checkpointing {
         })
     }
 
-    /// Like [`offered`](Self::offered), but falls back to the newest checkpoint if none is offered. A new member needs a checkpoint to
-    /// start.
+    /// Like [`offered`](Self::offered), but falls back to the newest checkpoint if none is offered. A new
+    /// member needs a checkpoint to start.
     pub(super) fn offered_to_newcomer(&self, cx: &Context) -> LogRange {
         let offered = self.offered(cx);
         if offered.checkpointed_decree > Decree::ZERO {
@@ -267,8 +281,9 @@ impl Checkpointing {
         LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.intact_range(cx) }
     }
 
-    /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary would block the whole set
-    /// until it ends, and its state may hold uncommitted changes. A caller that needs this very replica to save repeats its order [XFER-40].
+    /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary
+    /// would block the whole set until it ends, and its state may hold uncommitted changes. A caller that
+    /// needs this very replica to save repeats its order [XFER-40].
     pub(super) fn on_promotion(&mut self, cx: &Context) {
         if !self.copies_checkpoints(cx) {
             return;
@@ -284,8 +299,8 @@ impl Checkpointing {
         self.is_aside = true;
     }
 
-    /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns true if this replica is either saving a
-    /// checkpoint or waiting for permission to do so.
+    /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns true if this
+    /// replica is either saving a checkpoint or waiting for permission to do so.
     pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
         // Only a heartbeat ends an operator's wait, so nobody saves out of turn while an election is needed.
@@ -300,8 +315,8 @@ impl Checkpointing {
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
         }
-        // Members take turns saving checkpoints. Without these timeouts, a member whose application or disk hangs would keep its turn for
-        // ever, and no member could delete its logs.
+        // Members take turns saving checkpoints. Without these timeouts, a member whose application or disk
+        // hangs would keep its turn for ever, and no member could delete its logs.
         let is_overdue =
             self.is_saving() && cx.now.since(self.saving_since) >= SAVE_TIMEOUT.max(2 * self.last_save);
         let disk_hangs =
@@ -310,9 +325,10 @@ impl Checkpointing {
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
-    /// Returns true if this member must wait for the primary's permission to save a checkpoint. Members also wait while there is no
-    /// primary, so that saving does not keep them all from starting an election. A checkpoint that a request triggers needs no permission,
-    /// because the state must be saved at exactly that decree.
+    /// Returns true if this member must wait for the primary's permission to save a checkpoint. Members also
+    /// wait while there is no primary, so that saving does not keep them all from starting an election. A
+    /// checkpoint that a request triggers needs no permission, because the state must be saved at exactly
+    /// that decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
         // A member without an intact checkpoint needs no permission from the primary, because an election may
@@ -326,13 +342,15 @@ impl Checkpointing {
         cx.settings.takes_turns_to_save() && !has_turn && !is_free && self.held_at.is_none()
     }
 
-    /// Returns true if the primary must propose another vote, even an empty one, so that a checkpoint or a new log file can start.
+    /// Returns true if the primary must propose another vote, even an empty one, so that a checkpoint or a
+    /// new log file can start.
     pub(super) fn needs_vote(&self, cx: &Context, subscription: &Subscription) -> bool {
         let by_time = !cx.settings.max_checkpoint_interval.is_zero();
         let saves =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
-        // Each log file is named after a decree, and the names must ascend. The current file may be named after an uncommitted vote of an
-        // earlier term. In that case, the next decree may be too low to serve as the name of a new file.
+        // Each log file is named after a decree, and the names must ascend. The current file may be named
+        // after an uncommitted vote of an earlier term. In that case, the next decree may be too low to serve
+        // as the name of a new file.
         by_time || saves || (cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next()))
     }
 
@@ -344,8 +362,8 @@ impl Checkpointing {
         if !decree.follows(accepted) || !cx.log.may_start(decree) || !(cx.log.is_full() || by_time) {
             return false;
         }
-        // Decree 1 never starts a new log file. Otherwise this replica would no longer serve decree 0 after a restart, and a legacy member
-        // that is still at decree 0 could not catch up [HARD-397].
+        // Decree 1 never starts a new log file. Otherwise this replica would no longer serve decree 0 after a
+        // restart, and a legacy member that is still at decree 0 could not catch up [HARD-397].
         decree != Decree(1)
     }
 
@@ -357,8 +375,9 @@ impl Checkpointing {
         self.current().0.next() < cx.log.renewed_from() || self.is_withdrawn()
     }
 
-    /// Returns true if the checkpoint should be postponed, because too little was logged between the last checkpoint and decree `first`.
-    /// Postponing requires enough disk space for both a checkpoint and a longer log [V7-64].
+    /// Returns true if the checkpoint should be postponed, because too little was logged between the last
+    /// checkpoint and decree `first`. Postponing requires enough disk space for both a checkpoint and a
+    /// longer log [V7-64].
     fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
         let (decree, size) = self.current();
         cx.settings.spaces_checkpoints
@@ -369,8 +388,8 @@ impl Checkpointing {
             && !is_due(self.due_at, cx.now)
     }
 
-    /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its own checkpoint, whereas a
-    /// primary copies one from another member [XFER-29].
+    /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its
+    /// own checkpoint, whereas a primary copies one from another member [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
         let Some(first) = cx.log.newest_first_vote() else { return };
         let wanted = self.pending.is_some() || self.copy_at.is_some();
@@ -390,8 +409,9 @@ impl Checkpointing {
         }
     }
 
-    /// Tells the application to save the pending checkpoint, once the log entry after the checkpoint is durable [XFER-33] [XFER-34].
-    /// Resumes the application if it has paused at a decree that needs no checkpoint.
+    /// Tells the application to save the pending checkpoint, once the log entry after the checkpoint is
+    /// durable [XFER-33] [XFER-34]. Resumes the application if it has paused at a decree that needs no
+    /// checkpoint.
     pub(super) fn request_save(
         &mut self,
         cx: &Context,
@@ -404,8 +424,9 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // The application pauses after a request that asks for a checkpoint. End the pause, unless a save of that state still has to be
-        // ordered. If the engine ordered that save before the request was executed, the application has already resumed.
+        // The application pauses after a request that asks for a checkpoint. End the pause, unless a save of
+        // that state still has to be ordered. If the engine ordered that save before the request was
+        // executed, the application has already resumed.
         let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
         if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
@@ -493,11 +514,12 @@ impl Checkpointing {
         self.ordered.take_if(|at| *at <= checkpoint.decree);
     }
 
-    /// Runs two timers: the retry delay after a failed save, and the query timer (which the specification calls `Tcp`). When the query
-    /// timer fires, a primary asks the other members for a checkpoint to copy [PROTO-176].
+    /// Runs two timers: the retry delay after a failed save, and the query timer (which the specification
+    /// calls `Tcp`). When the query timer fires, a primary asks the other members for a checkpoint to
+    /// copy [PROTO-176].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
-        // Clear an expired retry time. The save may still wait for something else, and a deadline in the past would make the event loop
-        // spin.
+        // Clear an expired retry time. The save may still wait for something else, and a deadline in the past
+        // would make the event loop spin.
         self.retry_at.take_if(|at| *at <= cx.now);
         if !is_due(self.query_at, cx.now) {
             return;

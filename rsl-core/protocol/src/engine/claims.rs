@@ -1,9 +1,10 @@
 //! Limits the engine's trust in a report that comes from only one member [HARD-391].
 //!
-//! A member may report something wrong: that the set has another configuration, that this replica is behind, that it has a checkpoint. Only
-//! a majority's acceptance, or a log or checkpoint that can be fetched, confirms a report. The engine acts on a member's first report. It
-//! then ignores that member's reports of the same kind for a while, unless the first one proves right. This backoff doubles each time, up
-//! to an election delay.
+//! A member may report something wrong: that the set has another configuration, that this replica is behind,
+//! that it has a checkpoint. Only a majority's acceptance, or a log or checkpoint that can be fetched,
+//! confirms a report. The engine acts on a member's first report. It then ignores that member's reports of
+//! the same kind for a while, unless the first one proves right. This backoff doubles each time, up to an
+//! election delay.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,8 +25,8 @@ const MEMORY: u32 = 64;
 const REPORT_AFTER: u32 = 4;
 /// How long a primary or candidate waits for a majority to reply after a member has reported it as stale.
 const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of JoinRequests sent to a member that reports a later configuration. After that, the member's reports are ignored for
-/// a while.
+/// The maximum number of JoinRequests sent to a member that reports a later configuration. After that, the
+/// member's reports are ignored for a while.
 const MAX_JOIN_REQUESTS: u32 = 16;
 
 /// What a member reports about itself or the set.
@@ -55,14 +56,14 @@ impl fmt::Display for Claim {
     }
 }
 
-/// The topic of an unconfirmed report from another member. After a wrong report, the member is ignored for a while on that topic only,
-/// because it may be right on the others.
+/// The topic of an unconfirmed report from another member. After a wrong report, the member is ignored for a
+/// while on that topic only, because it may be right on the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     /// The member reports that the set has a later configuration.
     Configuration,
-    /// The member reports a later configuration, but has left many `JoinRequest`s unanswered. This backoff is separate from that of
-    /// `Configuration`, because the answers may arrive long after the requests.
+    /// The member reports a later configuration, but has left many `JoinRequest`s unanswered. This backoff is
+    /// separate from that of `Configuration`, because the answers may arrive long after the requests.
     UnansweredJoin,
     /// The member reports that this replica's configuration is defunct (retired).
     Defunct,
@@ -70,7 +71,8 @@ pub(super) enum Subject {
     Position,
     /// The member has a checkpoint.
     Checkpoint,
-    /// The member refused a vote or a Prepare, and this replica gave up its leadership or candidacy as a result.
+    /// The member refused a vote or a Prepare, and this replica gave up its leadership or candidacy as a
+    /// result.
     Refusal,
 }
 
@@ -87,9 +89,11 @@ struct Backoff {
 /// Members' reports that turned out to be wrong, and reports that are not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    /// The backoff for each member and topic. The member's reports on that topic are ignored until the backoff ends.
+    /// The backoff for each member and topic. The member's reports on that topic are ignored until the
+    /// backoff ends.
     ignored: BTreeMap<(MemberId, Subject), Backoff>,
-    /// The members that have reported this primary or candidate as stale, each with the time and contents of its first such report.
+    /// The members that have reported this primary or candidate as stale, each with the time and contents of
+    /// its first such report.
     objections: BTreeMap<MemberId, (Instant, Claim)>,
     /// The number of JoinRequests sent to each member in this configuration.
     join_requests: BTreeMap<MemberId, u32>,
@@ -105,7 +109,8 @@ impl Claims {
         self.objections.clear();
     }
 
-    /// Forgets which members have reported this replica as out of date. Those reports applied only to its previous role.
+    /// Forgets which members have reported this replica as out of date. Those reports applied only to its
+    /// previous role.
     pub(super) fn role_changed(&mut self) {
         self.objections.clear();
     }
@@ -115,15 +120,16 @@ impl Claims {
         self.ignored.get(&(member, subject)).is_none_or(|backoff| cx.now >= backoff.until)
     }
 
-    /// Returns true if the engine recently acted on a report from `member` about `subject`, and that report proved wrong.
+    /// Returns true if the engine recently acted on a report from `member` about `subject`, and that report
+    /// proved wrong.
     pub(super) fn claimed_wrongly(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
         let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MEMORY;
         let known = self.ignored.get(&(member, subject));
         known.is_some_and(|backoff| cx.now.since(backoff.until) < forgotten)
     }
 
-    /// Starts an exponential backoff, during which reports from `member` about `subject` are ignored. Called when the engine acts on a
-    /// report, and when a report proves wrong.
+    /// Starts an exponential backoff, during which reports from `member` about `subject` are ignored. Called
+    /// when the engine acts on a report, and when a report proves wrong.
     pub(super) fn back_off(
         &mut self,
         cx: &Context,
@@ -136,13 +142,15 @@ impl Claims {
         let known = self.ignored.get(&(member, subject));
         let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MEMORY);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
-        // Cap the backoff, so that the set recovers quickly if the report was correct and only a connection failed.
+        // Cap the backoff, so that the set recovers quickly if the report was correct and only a connection
+        // failed.
         let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
         let key = (member, subject);
         let is_member = |(other, _)| cx.peers.contains_key(&other);
         cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
         self.ignored.insert(key, Backoff { times, pause, until: cx.now + pause });
-        // Do not alert the operator to refused votes or Prepares. They are normal while several candidates compete.
+        // Do not alert the operator to refused votes or Prepares. They are normal while several candidates
+        // compete.
         if times >= REPORT_AFTER && subject != Subject::Refusal {
             out.report(Report::Unproved { member, claim });
         }
@@ -153,8 +161,8 @@ impl Claims {
         self.ignored.remove(&(member, subject));
     }
 
-    /// Returns true if this replica may send a JoinRequest to `member`, which reports a later configuration. The number of unanswered
-    /// JoinRequests is limited.
+    /// Returns true if this replica may send a JoinRequest to `member`, which reports a later configuration.
+    /// The number of unanswered JoinRequests is limited.
     pub(super) fn may_request_join(
         &mut self,
         cx: &Context,
@@ -182,24 +190,24 @@ impl Claims {
         true
     }
 
-    /// Records that `member` considers this primary or candidate stale. Returns true if the members that have not objected no longer form a
-    /// majority.
+    /// Records that `member` considers this primary or candidate stale. Returns true if the members that have
+    /// not objected no longer form a majority.
     pub(super) fn note_objection(&mut self, cx: &Context, member: MemberId, claim: Claim) -> bool {
         debug_assert!(
             matches!(cx.role, Role::Primary | Role::Preparing),
             "only a primary or candidate can be out of date"
         );
         let is_member = |other| cx.peers.contains_key(&other);
-        // If the table is full, evict the newest report. The oldest report must stay, because its time determines how long a candidate
-        // waits.
+        // If the table is full, evict the newest report. The oldest report must stay, because its time
+        // determines how long a candidate waits.
         cx.settings.limits.make_room(&mut self.objections, member, is_member, |(since, _)| Reverse(*since));
         self.objections.entry(member).or_insert((cx.now, claim));
         let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();
         cx.voting_peers - objecting < cx.others_needed()
     }
 
-    /// Returns true if a member has reported this primary or candidate as stale, and the wait for a majority has timed out. `proposed_at`
-    /// is when the primary proposed its oldest vote in flight.
+    /// Returns true if a member has reported this primary or candidate as stale, and the wait for a majority
+    /// has timed out. `proposed_at` is when the primary proposed its oldest vote in flight.
     pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
         let first = self.objections.values().map(|(since, _)| *since).min();
         let asked_at = match cx.role {
@@ -215,8 +223,8 @@ impl Claims {
         asked_at.is_some_and(|at| cx.now.since(at) >= limit)
     }
 
-    /// Discards the objections (reports that this primary is stale) received up to `at`. A majority has disproved them by accepting a vote
-    /// proposed at that time.
+    /// Discards the objections (reports that this primary is stale) received up to `at`. A majority has
+    /// disproved them by accepting a vote proposed at that time.
     pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, at: Instant) {
         if self.objections.is_empty() {
             return;
@@ -227,7 +235,8 @@ impl Claims {
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
             match claim {
-                // Do not penalize the member. It may really have promised a higher ballot, which would justify its refusal.
+                // Do not penalize the member. It may really have promised a higher ballot, which would
+                // justify its refusal.
                 Claim::Position(position) if can_outbid(cx, position) => continue,
                 Claim::Position(_) => {}
                 Claim::Configuration(_) | Claim::Defunct(_) | Claim::Checkpoint(_) => {

@@ -1,4 +1,5 @@
-//! Decides how much processing an event needs. Under load, most events need only part of the engine's work, or none.
+//! Decides how much processing an event needs. Under load, most events need only part of the engine's work,
+//! or none.
 
 use super::context::Role;
 use super::core::Engine;
@@ -8,8 +9,8 @@ use crate::wire::{Kind, Message};
 /// How much of the engine's work an event needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// The driver need not call the engine for this event yet. The event has no effect by itself, so it can wait a few milliseconds and be
-    /// handled together with another event.
+    /// The driver need not call the engine for this event yet. The event has no effect by itself, so it can
+    /// wait a few milliseconds and be handled together with another event.
     Bookkeeping,
     /// The event concerns only reads, so the fast path [`Engine::handle_reads`] is enough.
     Reads,
@@ -18,7 +19,8 @@ pub enum Concern {
 }
 
 impl Engine {
-    /// Returns how much processing `event` needs in the current state. The result is valid only before the [deadline](Self::deadline).
+    /// Returns how much processing `event` needs in the current state. The result is valid only before the
+    /// [deadline](Self::deadline).
     #[must_use]
     pub fn concern(&self, event: &Event) -> Concern {
         let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
@@ -30,12 +32,13 @@ impl Engine {
             {
                 Concern::Everything
             }
-            // This event needs only bookkeeping. On a secondary, the outbox sends the acknowledgement by itself. A primary is still waiting
-            // for the other members' acknowledgements.
+            // This event needs only bookkeeping. On a secondary, the outbox sends the acknowledgement by
+            // itself. A primary is still waiting for the other members' acknowledgements.
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
-            // This primary's execution hangs, and the acknowledgement may show that another member could take over.
+            // This primary's execution hangs, and the acknowledgement may show that another member could take
+            // over.
             Event::Message { message: Message::VoteAccepted(_), .. } if self.pace.stands_still(&self.cx) => {
                 Concern::Everything
             }
@@ -47,8 +50,8 @@ impl Engine {
             Event::Read(_) => Concern::Reads,
             Event::Message { message, .. } => match message.kind() {
                 Kind::ReadIndexQuery => Concern::Reads,
-                // Only a primary takes the fast path for this message. A secondary may learn from the message that its newest vote is
-                // chosen, and then needs a full call of the engine.
+                // Only a primary takes the fast path for this message. A secondary may learn from the message
+                // that its newest vote is chosen, and then needs a full call of the engine.
                 Kind::ReadIndexResponse
                     if leads && message.header().configuration == self.cx.configuration.number =>
                 {

@@ -1,5 +1,5 @@
-//! A trait that allows the engine to be compared with the model of the legacy library. In a real service, the node calls [`Engine`]
-//! directly.
+//! A trait that allows the engine to be compared with the model of the legacy library. In a real service, the
+//! node calls [`Engine`] directly.
 
 use std::time::Duration;
 
@@ -12,15 +12,17 @@ use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
 use crate::wire::{Message, Reach, StatusResponse, Vote};
 
-/// The consensus state machine of one replica, with the same methods as [`Engine`]. An implementation omits the methods of any feature that
-/// it lacks.
+/// The consensus state machine of one replica, with the same methods as [`Engine`]. An implementation omits
+/// the methods of any feature that it lacks.
 #[rustfmt::skip]
 pub trait Consensus: Sized + Send {
-    /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy replicas do not. Only a node that
-    /// runs [`Engine`] checks identities, so `start_core` warns if any other implementation sets this to true.
+    /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy
+    /// replicas do not. Only a node that runs [`Engine`] checks identities, so `start_core` warns if any
+    /// other implementation sets this to true.
     const HAS_IDENTITY: bool = true;
 
-    /// Starts from the state that was recovered from disk. `seed` determines every random choice; `now` is the driver's monotonic clock.
+    /// Starts from the state that was recovered from disk. `seed` determines every random choice; `now` is
+    /// the driver's monotonic clock.
     fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Self {
         let (settings, disk, options) = split(parameters, restart);
         Self::start(settings, disk, options, seed, now)
@@ -36,7 +38,8 @@ pub trait Consensus: Sized + Send {
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
     /// Handles the inputs and appends what the driver has to do to `effects`.
     fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>);
-    /// Returns the time by which the engine must be called again, or `None` if no call is needed until an input arrives.
+    /// Returns the time by which the engine must be called again, or `None` if no call is needed until an
+    /// input arrives.
     fn deadline(&self) -> Option<Instant>;
     /// The protocol version that the replica speaks.
     fn version(&self) -> ProtocolVersion;
@@ -50,7 +53,8 @@ pub trait Consensus: Sized + Send {
     fn promised(&self) -> Ballot { self.status().promised }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
-    /// Returns a marker if this replica may have lost data. The driver must persist the marker in the member directory.
+    /// Returns a marker if this replica may have lost data. The driver must persist the marker in the member
+    /// directory.
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the member directory may have lost promises or log entries. If so, this replica does not vote.
     fn must_relearn(&self) -> bool { false }
@@ -90,7 +94,8 @@ core.set_majority_timeout(limit);
         }
     }
 
-    // `Consensus` implementations and drivers of earlier releases use these methods in place of `start`, `notice` and `step`.
+    // `Consensus` implementations and drivers of earlier releases use these methods in place of `start`,
+    // `notice` and `step`.
     #[doc(hidden)] fn restore_votes(&mut self, _: Vec<Vote>) {}
     #[doc(hidden)] fn restore_progress(&mut self, _: Progress) {}
     #[doc(hidden)] fn set_majority_timeout(&mut self, _: Duration) {}
@@ -107,7 +112,8 @@ core.set_majority_timeout(limit);
     #[doc(hidden)] fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { None }
     #[doc(hidden)] fn take_progress(&mut self) -> Option<Progress> { None }
 
-    // No node calls the following methods through the trait. They stay so that the programs of earlier releases compile.
+    // No node calls the following methods through the trait. They stay so that the programs of earlier
+    // releases compile.
     #[doc(hidden)] fn has_identity(&self) -> bool { Self::HAS_IDENTITY }
     #[doc(hidden)] fn concern(&self, _: &Event) -> Concern { Concern::Everything }
     #[doc(hidden)] fn handle_reads(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) { self.handle(now, events, output) }

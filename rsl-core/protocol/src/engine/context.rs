@@ -1,4 +1,5 @@
-//! The protocol state that every part of the engine reads. The parts borrow it immutably; only the methods of `Engine` change it.
+//! The protocol state that every part of the engine reads. The parts borrow it immutably; only the methods of
+//! `Engine` change it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,17 +16,19 @@ use crate::wire::{Header, Reach, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The size of the largest vote that is resent early with fast fail-over. A Prepare is resent early only if the newest vote is within this
-/// limit, because the replies may carry that vote.
+/// The size of the largest vote that is resent early with fast fail-over. A Prepare is resent early only if
+/// the newest vote is within this limit, because the replies may carry that vote.
 pub(super) const SHORT_VOTE: usize = 16 << 10;
 
 /// The shortest time between two heartbeats.
 pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
 
-/// Members that lose their primary at the same moment start their elections one after another, this far apart.
+/// Members that lose their primary at the same moment start their elections one after another, this far
+/// apart.
 const STAGGER: Duration = Duration::from_millis(15);
 
-/// The log counts as hung if a record takes longer than this to become durable. A replica with a hung log starts no election.
+/// The log counts as hung if a record takes longer than this to become durable. A replica with a hung log
+/// starts no election.
 const LOG_HANG_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
@@ -67,8 +70,8 @@ impl Peer {
         Peer { node: node.clone(), votes: node.is_voting(), moved_at: None, link: None, vote: None }
     }
 
-    /// The address that the peer's messages come from: the one that its host name resolves to, or else the configured
-    /// one.
+    /// The address that the peer's messages come from: the one that its host name resolves to, or else the
+    /// configured one.
     pub(super) fn ip(&self) -> Ipv4Addr {
         self.link.map_or(self.node.ip, |link| link.ip)
     }
@@ -90,26 +93,30 @@ pub(super) struct Term {
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) settings: Parameters,
-    /// How long a secondary waits for a vote before it starts an election. The value is randomized at startup and at each call of
-    /// `ChangeElectionDelay` [PROTO-123].
+    /// How long a secondary waits for a vote before it starts an election. The value is randomized at startup
+    /// and at each call of `ChangeElectionDelay` [PROTO-123].
     pub(super) election_delay: Duration,
-    /// A random id that is chosen at each start of the replica. It is above 0 and below 2^56. Query numbers start at this value, so that a
-    /// stale reply from before a restart matches no current query.
+    /// A random id that is chosen at each start of the replica. It is above 0 and below 2^56. Query numbers
+    /// start at this value, so that a stale reply from before a restart matches no current query.
     pub(super) run: u64,
     /// The time of the current call of the engine.
     pub(super) now: Instant,
     /// The replica has stopped. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
-    /// This replica has diverged: the requests that it executed differ from those of a majority. It stays inactive.
+    /// This replica has diverged: the requests that it executed differ from those of a majority. It stays
+    /// inactive.
     pub(super) differs: bool,
     /// What this replica does at present.
     pub(super) role: Role,
-    /// The protocol version of the messages that this replica sends. Never falls while the process runs [PROTO-43].
+    /// The protocol version of the messages that this replica sends. Never falls while the process
+    /// runs [PROTO-43].
     pub(super) version: ProtocolVersion,
-    /// The newest accepted vote. It is in the log, except before the first proposal of a configuration, when it is an empty placeholder.
+    /// The newest accepted vote. It is in the log, except before the first proposal of a configuration, when
+    /// it is an empty placeholder.
     pub(super) accepted: Vote,
-    /// The highest ballot that this replica has promised or accepted. Never falls, and is never below `accepted.ballot()`
-    /// [PROTO-14]. Its log record may not be durable yet, so `send` holds back every message that depends on it.
+    /// The highest ballot that this replica has promised or accepted. Never falls, and is never below
+    /// `accepted.ballot()` [PROTO-14]. Its log record may not be durable yet, so `send` holds back every
+    /// message that depends on it.
     pub(super) promised: Ballot,
     /// The configuration that votes on the next decree.
     pub(super) configuration: Configuration,
@@ -119,8 +126,8 @@ pub(super) struct Context {
     pub(super) votes: bool,
     /// The number of peers that vote.
     pub(super) voting_peers: usize,
-    /// Set if the application's state on disk is older than the checkpoint requires. This replica's acknowledgements then do not count,
-    /// because the set could not be restored from its files.
+    /// Set if the application's state on disk is older than the checkpoint requires. This replica's
+    /// acknowledgements then do not count, because the set could not be restored from its files.
     pub(super) lacks_state: bool,
     /// If true, the replica votes and may become primary even though `lacks_state` is set [V7-52].
     pub(super) counts_without_state: bool,
@@ -200,10 +207,12 @@ impl Context {
         vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
     }
 
-    /// Records the highest decree that `member` has acknowledged to this primary, together with the member's vote payload.
+    /// Records the highest decree that `member` has acknowledged to this primary, together with the member's
+    /// vote payload.
     pub(super) fn note_peer_vote(&mut self, member: MemberId, decree: Decree, payload: u64) {
         if let Some(peer) = self.peers.get_mut(&member) {
-            // Cap the decree at this primary's newest vote, because the peer cannot have accepted a vote that was never proposed.
+            // Cap the decree at this primary's newest vote, because the peer cannot have accepted a vote that
+            // was never proposed.
             let decree = peer.vote.unwrap_or_default().decree.max(decree.min(self.accepted.decree()));
             peer.vote = Some(PeerVote { at: self.now, decree, payload });
         }
@@ -237,8 +246,9 @@ impl Context {
             self.durable_acceptor_state();
         // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
         let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
-        // `Reach::rank` needs the member list to convert a ballot into a number. That list is unknown for an earlier configuration, so use
-        // 0 in that case. A number that is too low is safe, because it causes no false report of data loss.
+        // `Reach::rank` needs the member list to convert a ballot into a number. That list is unknown for an
+        // earlier configuration, so use 0 in that case. A number that is too low is safe, because it causes
+        // no false report of data loss.
         let is_current = configuration == self.configuration.number;
         Reach {
             committed: self.passed.max(proved).min(position.decree),
@@ -247,7 +257,8 @@ impl Context {
         }
     }
 
-    /// Whether the oldest pending log record has waited too long for the disk. If so, the replica should start nothing that needs the log.
+    /// Whether the oldest pending log record has waited too long for the disk. If so, the replica should
+    /// start nothing that needs the log.
     pub(super) fn log_hangs(&self) -> bool {
         self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
     }
@@ -261,21 +272,22 @@ impl Context {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
 
-    /// Returns how long a primary may go without progress before it steps down. The time covers at least two resends, so that one lost
-    /// packet is tolerated [HARD-323].
+    /// Returns how long a primary may go without progress before it steps down. The time covers at least two
+    /// resends, so that one lost packet is tolerated [HARD-323].
     pub(super) fn majority_timeout(&self) -> Duration {
         let limit = self.settings.majority_timeout.unwrap_or(self.election_delay);
         limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)
     }
 
-    /// Returns the interval between `Heartbeat` messages. This differs from the setting `heartbeat_interval`, which is the interval between
-    /// empty votes.
+    /// Returns the interval between `Heartbeat` messages. This differs from the setting `heartbeat_interval`,
+    /// which is the interval between empty votes.
     pub(super) fn heartbeat_period(&self) -> Duration {
         let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
         self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(SHORTEST_PERIOD)
     }
 
-    /// Returns how long this replica delays its election after the member `lost` is gone. Voters with lower ids get shorter delays.
+    /// Returns how long this replica delays its election after the member `lost` is gone. Voters with lower
+    /// ids get shorter delays.
     pub(super) fn stagger(&self, lost: MemberId) -> Duration {
         let before = self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
         (STAGGER * u32::try_from(before).unwrap_or(u32::MAX)).min(self.election_delay)
@@ -302,8 +314,8 @@ impl Context {
         self.own_header(self.promised)
     }
 
-    /// Adds the ballot of `newest` to `header` if that vote is linked (pipelined). The receiver then compares logs by the rules for
-    /// pipelining.
+    /// Adds the ballot of `newest` to `header` if that vote is linked (pipelined). The receiver then compares
+    /// logs by the rules for pipelining.
     pub(super) fn with_newest(&self, header: Header, newest: &Newest) -> Header {
         if !newest.is_linked {
             return header;
@@ -321,8 +333,8 @@ impl Context {
         }
     }
 
-    /// Builds an empty placeholder vote for the first decree of a configuration. The first primary's proposal replaces the placeholder,
-    /// which is never logged [PROTO-148].
+    /// Builds an empty placeholder vote for the first decree of a configuration. The first primary's proposal
+    /// replaces the placeholder, which is never logged [PROTO-148].
     pub(super) fn placeholder(&self) -> Vote {
         let header = Header::new(
             self.version,

@@ -32,9 +32,10 @@ use crate::types::Instant;
 
 /// The consensus state machine of one replica.
 ///
-/// docs/spec/protocol.md uses short symbols for the fields of the context and the parts: A = `accepted`, P = `promised`, SB =
-/// `acceptor.highest_seen`, N = `configuration`, D = `membership.defunct`, O, R and SQ = `outstanding`, `acks` and `queue` of the
-/// `proposer`, VC = `acceptor.cache`, LE = `executed`, LP = `passed`.
+/// docs/spec/protocol.md uses short symbols for the fields of the context and the parts: A = `accepted`, P =
+/// `promised`, SB = `acceptor.highest_seen`, N = `configuration`, D = `membership.defunct`, O, R and SQ =
+/// `outstanding`, `acks` and `queue` of the `proposer`, VC = `acceptor.cache`, LE = `executed`, LP =
+/// `passed`.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) cx: Context,
@@ -66,7 +67,8 @@ pub struct Engine {
 impl Engine {
     /// Starts from the state that was recovered from disk. `seed` determines every random choice.
     ///
-    /// The configured version must be able to encode the member id; the driver refuses other settings [HARD-302].
+    /// The configured version must be able to encode the member id; the driver refuses other
+    /// settings [HARD-302].
     #[must_use]
     pub fn open(settings: Parameters, restart: Restart, seed: u64, now: Instant) -> Engine {
         let Restart { recovered: mut disk, votes, progress, lacks_state } = restart;

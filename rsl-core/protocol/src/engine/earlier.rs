@@ -1,6 +1,8 @@
-//! The types and methods that drivers of earlier releases use, as adapters to [`Engine::open`] and [`Engine::handle`].
+//! The types and methods that drivers of earlier releases use, as adapters to [`Engine::open`] and
+//! [`Engine::handle`].
 //!
-//! The adapters are frozen: a new parameter or event changes nothing here, and the library starts its own engine without them.
+//! The adapters are frozen: a new parameter or event changes nothing here, and the library starts its own
+//! engine without them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +128,8 @@ macro_rules! same_fields {
             }
         }
 
-        /// Converts the arguments to the form that a `Consensus` implementation of an earlier release expects.
+        /// Converts the arguments to the form that a `Consensus` implementation of an earlier release
+        /// expects.
         pub(super) fn split(parameters: Parameters, restart: Restart) -> (Settings, Recovered, Options) {
             let Restart { recovered, votes, progress, lacks_state } = restart;
             let options = Options { votes, progress, lacks_state, $($option: parameters.$option,)* };
@@ -172,15 +175,16 @@ macro_rules! same_variants {
             }
         }
 
-        /// Converts the event to the `Input` type of earlier releases. If those releases treat the event as a `Notice`, passes it to
-        /// `notify` instead.
+        /// Converts the event to the `Input` type of earlier releases. If those releases treat the event as a
+        /// `Notice`, passes it to `notify` instead.
         pub(super) fn input_or_notice(event: Event, notify: impl FnOnce(Notice<'_>)) -> Option<Input> {
             match event {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::OrderCheckpoint(decree) => notify(Notice::SaveCheckpoint(decree)),
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
-                // A `Consensus` implementation of an earlier release does not know the events that were added later.
+                // A `Consensus` implementation of an earlier release does not know the events that were added
+                // later.
                 _ => {}
             }
             None
@@ -212,7 +216,8 @@ impl Engine {
         Engine::open(parameters, Restart { recovered: disk, votes, progress, lacks_state }, seed, now)
     }
 
-    /// Handles an event between two calls of `turn`. [`deadline`](Self::deadline) says when the next call is due.
+    /// Handles an event between two calls of `turn`. [`deadline`](Self::deadline) says when the next call is
+    /// due.
     pub fn notice(&mut self, notice: Notice<'_>) {
         self.take_event(notice.into(), &mut Deferred::default());
     }
@@ -222,7 +227,8 @@ impl Engine {
         self.handle(now, inputs.into_iter().map(Event::from).collect(), output);
     }
 
-    /// Handles `inputs` and appends the resulting effects to `effects`. The rest of the engine's output is not returned.
+    /// Handles `inputs` and appends the resulting effects to `effects`. The rest of the engine's output is
+    /// not returned.
     pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
         self.run_turn(now, &mut inputs.into_iter().map(Event::from).collect(), effects);
     }

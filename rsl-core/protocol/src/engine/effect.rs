@@ -2,8 +2,9 @@
 //!
 //! The contract for drivers (the replica and the simulator):
 //! 1. Perform the effects in order, and those of one turn before the inputs of the next.
-//! 2. Write appends in the order of their numbers. `Event::Appended` reports that they are on stable storage, and its number never falls.
-//!    One write and one sync may cover the appends of several turns: turns may continue before an append is durable.
+//! 2. Write appends in the order of their numbers. `Event::Appended` reports that they are on stable storage,
+//!    and its number never falls. One write and one sync may cover the appends of several turns: turns may
+//!    continue before an append is durable.
 //! 3. Send a message with `after` only when that append is durable; [`Outbox`](super::Outbox) does this for
 //!    both drivers. Send a message without `after` before the log write of the turn starts [DEC-11].
 //! 4. Stop the replica for good when an append fails: the engine has no event for a failed append [PROTO-30].
@@ -37,22 +38,24 @@ pub struct QuestionId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FetchId(pub u64);
 
-/// Identifies a request that the application submitted at this replica. The type is neither `Clone` nor `Copy`, so that each token is
-/// returned in exactly one `Apply::Execute` or `Apply::Abort` [DEC-12].
+/// Identifies a request that the application submitted at this replica. The type is neither `Clone` nor
+/// `Copy`, so that each token is returned in exactly one `Apply::Execute` or `Apply::Abort` [DEC-12].
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestToken(pub u64);
 
 impl RequestToken {
-    /// The placeholder token for a request that was submitted at another member. Its value cannot collide with a pointer.
+    /// The placeholder token for a request that was submitted at another member. Its value cannot collide
+    /// with a pointer.
     pub const OTHER: RequestToken = RequestToken(u64::from_le_bytes(*b"RSLOTHER"));
 }
 
-/// Identifies a configuration change that the application requested at this replica. Like [`RequestToken`], it is neither `Clone` nor
-/// `Copy`.
+/// Identifies a configuration change that the application requested at this replica. Like [`RequestToken`],
+/// it is neither `Clone` nor `Copy`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ChangeToken(pub u64);
 
-/// Identifies one `Bootstrap` call of the application. The token is returned in exactly one `Effect::BootstrapEnded`.
+/// Identifies one `Bootstrap` call of the application. The token is returned in exactly one
+/// `Effect::BootstrapEnded`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BootstrapToken(pub u64);
 
@@ -92,8 +95,9 @@ pub enum Effect {
     },
     /// Close an inbound connection [WIRE-102].
     Disconnect(ConnectionId),
-    /// Use the other members of this configuration as the peers for `Destination::AllPeers` and `Destination::Peer`. The engine emits this
-    /// effect before its first message to a peer, and whenever the configuration changes.
+    /// Use the other members of this configuration as the peers for `Destination::AllPeers` and
+    /// `Destination::Peer`. The engine emits this effect before its first message to a peer, and whenever the
+    /// configuration changes.
     Peers(Configuration),
     /// Persist the first member set in a checkpoint without application state [STOR-52].
     /// `Event::MembersPersisted` reports the result.
@@ -127,20 +131,23 @@ pub enum Effect {
     },
     /// Stop fetching from another member. The engine ignores any data that still arrives for this fetch.
     CancelFetch(FetchId),
-    /// There is a new checkpoint. Serve the log files from `serve_from` on, and delete what the retention settings
-    /// allow [STOR-55] [STOR-57].
+    /// There is a new checkpoint. Serve the log files from `serve_from` on, and delete what the retention
+    /// settings allow [STOR-55] [STOR-57].
     CleanUp {
         /// The decree that names the oldest log file that is still served.
         serve_from: Decree,
     },
-    /// Write the highest defunct (retired) configuration number to `defunct.txt`, once the log append `after` is durable [STOR-8].
+    /// Write the highest defunct (retired) configuration number to `defunct.txt`, once the log append `after`
+    /// is durable [STOR-8].
     PersistDefunct {
         /// The number of the newest configuration that is defunct (replaced by a later one).
         through: u32,
-        /// The log append that must be durable first, because the appended vote proves that the configuration is defunct (retired).
+        /// The log append that must be durable first, because the appended vote proves that the configuration
+        /// is defunct (retired).
         after: Option<AppendSeq>,
     },
-    /// Reports that a majority has accepted a decree that this replica proposed. The driver uses this for statistics [PROTO-184].
+    /// Reports that a majority has accepted a decree that this replica proposed. The driver uses this for
+    /// statistics [PROTO-184].
     Voted {
         /// The decree that a majority has accepted.
         decree: Decree,
@@ -185,7 +192,8 @@ pub enum Apply {
     Execute {
         /// The chosen vote.
         vote: Vote,
-        /// One token for each request in the vote. Empty if the application submitted none of those requests to this replica.
+        /// One token for each request in the vote. Empty if the application submitted none of those requests
+        /// to this replica.
         tokens: Vec<RequestToken>,
         /// The token of the configuration change, if the application requested the change on this replica.
         change: Option<ChangeToken>,
@@ -197,24 +205,26 @@ pub enum Apply {
         /// The reason.
         reason: AbortReason,
     },
-    /// This replica will not complete a request that the application submitted here. Another primary may still
-    /// execute it.
+    /// This replica will not complete a request that the application submitted here. Another primary may
+    /// still execute it.
     Abort {
         /// The token of the aborted request.
         token: RequestToken,
         /// The reason.
         reason: AbortReason,
     },
-    /// Pauses (`true`) or resumes (`false`) execution between decrees. `Status { is_primary: true }` also resumes it. The engine pauses
-    /// execution if this replica wins an election while committed decrees are still unapplied [PROTO-129].
+    /// Pauses (`true`) or resumes (`false`) execution between decrees. `Status { is_primary: true }` also
+    /// resumes it. The engine pauses execution if this replica wins an election while committed decrees are
+    /// still unapplied [PROTO-129].
     Hold(bool),
-    /// The replica has become primary or has stepped down [PROTO-128] [PROTO-131]. The driver starts or stops accepting requests at once,
-    /// but the `NotifyStatus` callback runs only after the work queued before it.
+    /// The replica has become primary or has stepped down [PROTO-128] [PROTO-131]. The driver starts or stops
+    /// accepting requests at once, but the `NotifyStatus` callback runs only after the work queued before it.
     Status {
         /// Whether the replica is now primary.
         is_primary: bool,
     },
-    /// Call the application's `NotifyPrimaryRecovered`, unless the replica is no longer primary by then [PROTO-130].
+    /// Call the application's `NotifyPrimaryRecovered`, unless the replica is no longer primary by
+    /// then [PROTO-130].
     PrimaryRecovered,
     /// The first member set is persisted. Call StateSaved for checkpoint 0, then NotifyConfigurationChanged
     /// without a cookie [PROTO-162] [HARD-350].
@@ -226,7 +236,8 @@ pub enum Apply {
         /// The decree after which the application paused, as reported by `Event::Executed`.
         decree: Decree,
     },
-    /// Calls the application's `StateCopied`, because this primary has finished copying a checkpoint in the background [XFER-25].
+    /// Calls the application's `StateCopied`, because this primary has finished copying a checkpoint in the
+    /// background [XFER-25].
     StateCopied {
         /// The decree of the checkpoint.
         decree: Decree,
@@ -238,12 +249,13 @@ pub enum Apply {
 pub struct SaveRequest {
     /// The checkpoint holds the state after this decree.
     pub at: Decree,
-    /// The log entry that follows the checkpoint. It is already durable [XFER-34]. If this is `None`, the driver uses the first entry in
-    /// the execution queue, which is durable too.
+    /// The log entry that follows the checkpoint. It is already durable [XFER-34]. If this is `None`, the
+    /// driver uses the first entry in the execution queue, which is durable too.
     pub next_vote: Option<Vote>,
     /// The highest promised ballot at this moment [STOR-40].
     pub promised: Ballot,
-    /// The protocol version for the checkpoint's header. The engine has already raised it if HARD-42 requires that.
+    /// The protocol version for the checkpoint's header. The engine has already raised it if HARD-42 requires
+    /// that.
     pub version: ProtocolVersion,
     /// The configuration of the saved state.
     pub configuration: Configuration,
@@ -269,7 +281,8 @@ pub enum FetchKind {
         decree: Decree,
         /// The file size that the source has announced; 0 if unknown [HARD-47].
         size: u64,
-        /// The driver raises the promised ballot in the copied checkpoint's header to at least this value [STOR-53].
+        /// The driver raises the promised ballot in the copied checkpoint's header to at least this
+        /// value [STOR-53].
         promised: Ballot,
     },
 }
@@ -280,7 +293,8 @@ pub enum FetchKind {
 pub enum StopReason {
     /// The replica was too far behind and has copied a checkpoint. A restart loads it [XFER-24].
     CheckpointCopied,
-    /// The replica has stepped down at the application's request, and the vote that announces this is committed [PROTO-113].
+    /// The replica has stepped down at the application's request, and the vote that announces this is
+    /// committed [PROTO-113].
     Relinquished,
     /// The application has unloaded the replica.
     Unloaded,
@@ -302,17 +316,18 @@ pub enum StopReason {
 pub struct Output {
     /// The effects, which the driver performs in order.
     pub effects: Vec<Effect>,
-    /// The newest read that is ready, and its read index. The application must apply the log up to that index before it serves the read.
-    /// All earlier reads are ready too, with the same index.
+    /// The newest read that is ready, and its read index. The application must apply the log up to that index
+    /// before it serves the read. All earlier reads are ready too, with the same index.
     pub reads: Option<(ReadToken, Decree)>,
-    /// The new contents of the progress file, which stores a lower bound on how far this member's log has reached. The driver writes the
-    /// file, without a sync, once the appends in `effects` are durable.
+    /// The new contents of the progress file, which stores a lower bound on how far this member's log has
+    /// reached. The driver writes the file, without a sync, once the appends in `effects` are durable.
     pub progress: Option<Progress>,
     /// The forwarded requests that are handed back without a result, each with the reason.
     pub returned: Vec<(Write, Fate)>,
-    /// The expiry time of the read lease. Until then, reads can be served from the locally committed decrees. The driver must apply a new
-    /// value, even `None`, before it performs any effect.
+    /// The expiry time of the read lease. Until then, reads can be served from the locally committed decrees.
+    /// The driver must apply a new value, even `None`, before it performs any effect.
     pub lease: Option<Instant>,
-    /// The list of events from the last call of the engine, now empty. The driver may reuse it for the next call.
+    /// The list of events from the last call of the engine, now empty. The driver may reuse it for the next
+    /// call.
     pub emptied: Vec<super::Event>,
 }

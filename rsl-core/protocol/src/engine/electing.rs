@@ -1,5 +1,5 @@
-//! The procedures that change this replica's role: querying the other members' status, gaining the right to vote, holding an election and
-//! transferring leadership.
+//! The procedures that change this replica's role: querying the other members' status, gaining the right to
+//! vote, holding an election and transferring leadership.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -31,8 +31,8 @@ impl Engine {
             self.rebuild_peers();
             self.initialize();
         } else if self.membership.invites_members(&self.cx) && self.cx.peers.is_empty() {
-            // This replica has left the set and was restarted. It still invites the new members to join, because it may be the only replica
-            // that sends them the new configuration.
+            // This replica has left the set and was restarted. It still invites the new members to join,
+            // because it may be the only replica that sends them the new configuration.
             self.rebuild_peers();
         }
     }
@@ -64,15 +64,17 @@ impl Engine {
         }
     }
 
-    /// Returns true if this replica must ask the other members for their status. A sole voter asks only if it may have lost entries that
-    /// non-voting members still hold, because its own files may not reveal such a loss.
+    /// Returns true if this replica must ask the other members for their status. A sole voter asks only if it
+    /// may have lost entries that non-voting members still hold, because its own files may not reveal such a
+    /// loss.
     fn asks_others(&self) -> bool {
         !self.cx.peers.is_empty()
             && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
     }
 
-    /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. It waits if that member has
-    /// entries that this replica lacks, or has not answered the current round of status queries.
+    /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. It
+    /// waits if that member has entries that this replica lacks, or has not answered the current round of
+    /// status queries.
     pub(super) fn awaits_non_voter(&self) -> bool {
         let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
         self.admission.trails_non_voter(&self.cx)
@@ -89,8 +91,9 @@ impl Engine {
         }
     }
 
-    /// Checks whether this replica may vote again after a possible loss of promises or log entries. It may once no data is missing and its
-    /// log is durable. Until then, this method reports what the replica is waiting for.
+    /// Checks whether this replica may vote again after a possible loss of promises or log entries. It may
+    /// once no data is missing and its log is durable. Until then, this method reports what the replica is
+    /// waiting for.
     pub(super) fn review_admission(&mut self) {
         if !self.must_relearn() || self.cx.stopped {
             return;
@@ -119,8 +122,8 @@ impl Engine {
     /// The facts from other parts of the engine that help to decide whether this replica may vote.
     pub(super) fn circumstances(&self) -> Circumstances {
         let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
-            // Invitations to a configuration stop with its first vote, which retires the previous configuration. So while this replica
-            // still sends invitations, it knows of no such vote.
+            // Invitations to a configuration stop with its first vote, which retires the previous
+            // configuration. So while this replica still sends invitations, it knows of no such vote.
             self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
         } else {
             let checkpoint = self.checkpoints.current().0;
@@ -134,10 +137,12 @@ impl Engine {
         }
     }
 
-    /// Handles evidence from another member that this replica has lost data, although the local files show no sign of the loss.
+    /// Handles evidence from another member that this replica has lost data, although the local files show no
+    /// sign of the loss.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
-        // Restart the status round even if one is already running, because the running round could lead to an election.
+        // Restart the status round even if one is already running, because the running round could lead to an
+        // election.
         let was_sound = !self.admission.is_pending();
         self.admission.begin_loss(&self.cx, held);
         if was_sound && self.cx.role != Role::Inactive && self.cx.is_member() {
@@ -153,7 +158,8 @@ impl Engine {
 
     pub(super) fn on_refuted(&mut self, is_refuted: bool) {
         self.cx.is_refuted = is_refuted;
-        // Restart the status round even if one is already running, because the running round could lead to an election.
+        // Restart the status round even if one is already running, because the running round could lead to an
+        // election.
         if is_refuted && !matches!(self.cx.role, Role::Inactive | Role::Secondary) && self.cx.is_member() {
             self.initialize();
         }
@@ -173,8 +179,8 @@ impl Engine {
         self.set_role(Role::Secondary);
     }
 
-    /// Enters `role`, which may equal the current role. Discards the old role's replies, candidacy, timers and pending question to the
-    /// application. The caller sets up the state of the new role.
+    /// Enters `role`, which may equal the current role. Discards the old role's replies, candidacy, timers
+    /// and pending question to the application. The caller sets up the state of the new role.
     pub(super) fn set_role(&mut self, role: Role) {
         if self.cx.role != role {
             self.claims.role_changed();
@@ -189,22 +195,24 @@ impl Engine {
         self.proposer.enter_role(&self.cx);
     }
 
-    /// Stands for election if an election is due and nothing prevents it. Called when no member is ahead of this replica. The specification
-    /// names this step `ELECT?` [PROTO-62].
+    /// Stands for election if an election is due and nothing prevents it. Called when no member is ahead of
+    /// this replica. The specification names this step `ELECT?` [PROTO-62].
     pub(super) fn consider_candidacy(&mut self) {
         if self.answers_rival() {
             return;
         }
         let own_ballot = self.cx.promised.member == self.cx.settings.member;
         if self.leadership.election_is_due(&self.cx) || own_ballot {
-            // A draining replica accepts no more requests, so it leaves leadership to the other members [HARD-322].
+            // A draining replica accepts no more requests, so it leaves leadership to the other
+            // members [HARD-322].
             let draining = self.proposer.is_draining() && !self.cx.decides_alone();
             let is_led = self.leadership.pre_vote_fails(&self.cx, &self.learner);
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            // A running checkpoint save that blocks execution normally keeps this replica out of the election. Ignore the save if the
-            // application has no state: it would never finish, and there is no execution to block.
+            // A running checkpoint save that blocks execution normally keeps this replica out of the
+            // election. Ignore the save if the application has no state: it would never finish, and there is
+            // no execution to block.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
@@ -219,8 +227,8 @@ impl Engine {
         self.become_secondary();
     }
 
-    /// If another candidate's Prepare has already arrived and that candidate's log is not behind, answers the Prepare instead of starting a
-    /// competing election. Returns true in that case.
+    /// If another candidate's Prepare has already arrived and that candidate's log is not behind, answers the
+    /// Prepare instead of starting a competing election. Returns true in that case.
     fn answers_rival(&mut self) -> bool {
         let can_win = |(_, prepare): &(Origin, Prepare)| {
             !self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest())
@@ -273,7 +281,8 @@ impl Engine {
         }
     }
 
-    /// Sends a Prepare with a new ballot to the other members. This is Paxos phase 1a, named PREP in the specification [PROTO-63].
+    /// Sends a Prepare with a new ballot to the other members. This is Paxos phase 1a, named PREP in the
+    /// specification [PROTO-63].
     pub(super) fn prepare(&mut self) {
         assert!(self.cx.votes, "only a voting member stands for election");
         let ballot = self.acceptor.next_ballot(&self.cx);
@@ -287,7 +296,8 @@ impl Engine {
         let header = self.cx.with_newest(self.cx.own_header(ballot), &self.cx.newest());
         let prepare = Prepare { header, cookie: self.proposer.cookie().clone() };
         if !self.cx.decides_alone() {
-            // Send the Prepare before it is durable locally [PROTO-9]. It carries no message checksum [PROTO-31].
+            // Send the Prepare before it is durable locally [PROTO-9]. It carries no message
+            // checksum [PROTO-31].
             self.out.send(&self.cx, Destination::AllPeers, Named::Prepare(prepare.clone()));
         }
         self.log_promise(prepare.clone());
@@ -301,7 +311,8 @@ impl Engine {
         }
     }
 
-    /// Becomes primary, and re-proposes the vote `freshest` under the new ballot (PRIM in the specification) [PROTO-64].
+    /// Becomes primary, and re-proposes the vote `freshest` under the new ballot (PRIM in the
+    /// specification) [PROTO-64].
     fn become_primary(&mut self, freshest: &Vote) {
         assert_eq!(
             freshest.decree(),
@@ -316,16 +327,17 @@ impl Engine {
         match self.proposer.reproposal(&self.cx, &self.window, freshest) {
             Ok(vote) => self.propose(vote, Proposal::default()),
             Err(error) => {
-                // The vote arrived in a message, so it should fit into one. If not, start another round instead
-                // of crashing.
+                // The vote arrived in a message, so it should fit into one. If not, start another round
+                // instead of crashing.
                 tracing::error!(%error, "the freshest vote cannot be proposed");
                 self.initialize();
             }
         }
     }
 
-    /// Handles a member's report that this primary or candidate is stale. One report is not enough to step down. The replica gives up its
-    /// role only after losing its majority, which will happen if the report is true.
+    /// Handles a member's report that this primary or candidate is stale. One report is not enough to step
+    /// down. The replica gives up its role only after losing its majority, which will happen if the report is
+    /// true.
     pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
         if self.claims.note_objection(&self.cx, member, claim)
             || self.claims.objections_are_confirmed(&self.cx, self.proposer.waits_since())
@@ -334,8 +346,8 @@ impl Engine {
         }
     }
 
-    /// Handles a member that refuses this primary's votes because it has promised a higher ballot. The primary must move to an even higher
-    /// ballot before that member accepts votes again.
+    /// Handles a member that refuses this primary's votes because it has promised a higher ballot. The
+    /// primary must move to an even higher ballot before that member accepts votes again.
     pub(super) fn on_higher_promise(&mut self, member: MemberId, claim: Claim) {
         if self.cx.is_voter(member) {
             self.on_objection(member, claim);
@@ -349,8 +361,8 @@ impl Engine {
         }
     }
 
-    /// Starts a new term, because `member` has restarted more often than the primary can track in one term. The member then resends the
-    /// requests that it was forwarding [V7-37].
+    /// Starts a new term, because `member` has restarted more often than the primary can track in one term.
+    /// The member then resends the requests that it was forwarding [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

@@ -1,5 +1,5 @@
-//! Collects the effects of one call (turn) of the engine. Every message of the engine leaves through the emitter, which packs it for the
-//! wire.
+//! Collects the effects of one call (turn) of the engine. Every message of the engine leaves through the
+//! emitter, which packs it for the wire.
 
 use std::mem;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -22,12 +22,14 @@ pub(super) struct Emitter {
     /// The last id given to a question for the application. `next_fetch` is the same counter for transfers.
     next_question: u64,
     next_fetch: u64,
-    /// Rate-limits the warnings caused by other replicas' messages, separately for each warning text and IP address [HARD-101].
+    /// Rate-limits the warnings caused by other replicas' messages, separately for each warning text and IP
+    /// address [HARD-101].
     warning_limit: TopicLimits<&'static str, Ipv4Addr>,
 }
 
 impl Emitter {
-    /// Swaps the emitter's list of effects with `effects`. This lets the engine borrow the driver's list for the duration of each call.
+    /// Swaps the emitter's list of effects with `effects`. This lets the engine borrow the driver's list for
+    /// the duration of each call.
     pub(super) const fn swap(&mut self, effects: &mut Vec<Effect>) {
         mem::swap(&mut self.effects, effects);
     }
@@ -51,15 +53,15 @@ impl Emitter {
         question
     }
 
-    /// Sends a message. A message that reports this replica's state leaves only when the log records of that state are
-    /// durable; see [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
+    /// Sends a message. A message that reports this replica's state leaves only when the log records of that
+    /// state are durable; see [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
     pub(super) fn send(&mut self, cx: &Context, to: Destination, message: Named) {
         let after = if message.traits().waits_for_log { cx.log.gate() } else { None };
         self.send_after(to, message, after);
     }
 
-    /// Sends a message once the log append `after` is durable. Normally the kind of a message determines whether it waits for the log, but
-    /// here the caller decides.
+    /// Sends a message once the log append `after` is durable. Normally the kind of a message determines
+    /// whether it waits for the log, but here the caller decides.
     #[inline]
     pub(super) fn send_after(&mut self, to: Destination, message: Named, after: Option<AppendSeq>) {
         self.push(Effect::Send { to, message: message.into(), after });
@@ -71,8 +73,8 @@ impl Emitter {
 
     pub(super) fn answer_not_accepted(&mut self, cx: &Context, to: &Origin, payload: u64) {
         if cx.promised.id > MAX_BALLOT_ID {
-            // The promised ballot exceeds `MAX_BALLOT_ID`, so do not send it. A legacy primary would adopt it, and every replica that then
-            // chose a higher ballot would crash [HARD-306].
+            // The promised ballot exceeds `MAX_BALLOT_ID`, so do not send it. A legacy primary would adopt
+            // it, and every replica that then chose a higher ballot would crash [HARD-306].
             return self.report(Report::BallotsExhausted);
         }
         let header = Header { payload, ..cx.own_header(cx.promised) };
@@ -86,8 +88,8 @@ impl Emitter {
 
     pub(super) fn query_status(&mut self, cx: &Context, to: Destination) {
         if cx.log_hangs() {
-            // Skip the query, because the replica cannot act on replies while its log hangs. The query is retried in the next round of
-            // status queries.
+            // Skip the query, because the replica cannot act on replies while its log hangs. The query is
+            // retried in the next round of status queries.
             return;
         }
         let query = cx.own_header(cx.accepted.ballot());
@@ -100,8 +102,9 @@ impl Emitter {
         }
     }
 
-    /// Resends a message to each voting peer that has not replied [PROTO-106]. A resend is due one retry interval after the last send to
-    /// the peer, or one interval after `waits_since`, the time of the last broadcast of this message.
+    /// Resends a message to each voting peer that has not replied [PROTO-106]. A resend is due one retry
+    /// interval after the last send to the peer, or one interval after `waits_since`, the time of the last
+    /// broadcast of this message.
     pub(super) fn resend(
         &mut self,
         cx: &Context,
@@ -119,8 +122,8 @@ impl Emitter {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { cx.settings.receive_timeout } else { retry };
-                // Back off before resending a long message: wait as long as all earlier attempts took together. Otherwise a member that
-                // never replies would keep the link busy for ever.
+                // Back off before resending a long message: wait as long as all earlier attempts took
+                // together. Otherwise a member that never replies would keep the link busy for ever.
                 let is_moving =
                     peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
                 peer.votes
@@ -136,7 +139,8 @@ impl Emitter {
         }
     }
 
-    /// Resends a short message to each voting peer that has not answered it, unless packets to that peer are still queued.
+    /// Resends a short message to each voting peer that has not answered it, unless packets to that peer are
+    /// still queued.
     pub(super) fn resend_to_idle(
         &mut self,
         cx: &Context,
@@ -194,13 +198,14 @@ impl Emitter {
         self.push(Effect::BootstrapEnded { token, result });
     }
 
-    /// Applies the rate limit to a warning. Returns `None` if the warning must be suppressed. Otherwise returns how many similar warnings
-    /// were suppressed since the last one was logged.
+    /// Applies the rate limit to a warning. Returns `None` if the warning must be suppressed. Otherwise
+    /// returns how many similar warnings were suppressed since the last one was logged.
     pub(super) fn may_warn(&mut self, cx: &Context, what: &'static str, ip: Ipv4Addr) -> Option<u64> {
         self.warning_limit.allows(cx.now, (what, ip))
     }
 
-    /// Logs a warning about a received message. The warnings are rate-limited, because a sender could cause one with every message.
+    /// Logs a warning about a received message. The warnings are rate-limited, because a sender could cause
+    /// one with every message.
     pub(super) fn warn_about(&mut self, cx: &Context, from: &Origin, member: MemberId, what: &'static str) {
         if let Some(left_out) = self.may_warn(cx, what, *from.address.ip()) {
             tracing::warn!(%member, from = %from.address, left_out, "{what}");

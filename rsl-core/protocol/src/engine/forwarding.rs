@@ -1,13 +1,14 @@
-//! Forwarding lets any member accept requests. The member sends them to the primary in numbered batches, and answers each request when it
-//! executes that request locally.
+//! Forwarding lets any member accept requests. The member sends them to the primary in numbered batches, and
+//! answers each request when it executes that request locally.
 //!
-//! The primary [accepts](super::proposer) each batch only once, and tells the sender which decree holds the batch. If the term ends before
-//! that decree is committed, the sender waits until no proposal of that term can be committed any more. It then decides each request's
-//! outcome. If no request with the same bytes was committed, the request was not executed, and goes to the next primary. Otherwise the
-//! outcome is unknown, because another caller may have submitted the same bytes.
+//! The primary [accepts](super::proposer) each batch only once, and tells the sender which decree holds the
+//! batch. If the term ends before that decree is committed, the sender waits until no proposal of that term
+//! can be committed any more. It then decides each request's outcome. If no request with the same bytes was
+//! committed, the request was not executed, and goes to the next primary. Otherwise the outcome is unknown,
+//! because another caller may have submitted the same bytes.
 //!
-//! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches can safely go to the next
-//! primary.
+//! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches
+//! can safely go to the next primary.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,8 +34,8 @@ const SWEEP: Duration = Duration::from_millis(5);
 pub struct Write {
     /// The request. It has at least one byte, and is within the message limit.
     pub payload: Bytes,
-    /// Identifies the request. If this replica executes the request, the engine hands the token back with that execution. Otherwise it
-    /// returns the token in [`Output::returned`](super::Output::returned).
+    /// Identifies the request. If this replica executes the request, the engine hands the token back with
+    /// that execution. Otherwise it returns the token in [`Output::returned`](super::Output::returned).
     pub token: RequestToken,
     /// When the caller stops waiting for an answer.
     pub until: Instant,
@@ -56,7 +57,8 @@ struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has stopped waiting.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
-    /// The checksum of each payload. The checksums are computed lazily, when another caller's request is first committed.
+    /// The checksum of each payload. The checksums are computed lazily, when another caller's request is
+    /// first committed.
     checksums: Vec<u64>,
     /// The last decree that this replica knew to be committed when it first sent the batch.
     after: Decree,
@@ -64,7 +66,8 @@ struct Batch {
     has_arrived: bool,
     /// Whether the batch was sent more than once.
     was_resent: bool,
-    /// The decree in which the primary has placed the batch, and the index of the batch's first request in that decree.
+    /// The decree in which the primary has placed the batch, and the index of the batch's first request in
+    /// that decree.
     place: Option<(Decree, usize)>,
 }
 
@@ -79,12 +82,13 @@ pub(super) struct Forwarder {
     /// The term whose primary has reported that it accepts no more forwarded requests.
     ended: Option<Term>,
     resend_at: Instant,
-    /// Detects whether a forwarded request may have been committed. The key is the request's checksum. The value holds the number of sent
-    /// requests with that checksum, and the last committed decree with a matching request of unknown origin. A checksum collision is safe:
-    /// at worst, a request's outcome is reported as unknown.
+    /// Detects whether a forwarded request may have been committed. The key is the request's checksum. The
+    /// value holds the number of sent requests with that checksum, and the last committed decree with a
+    /// matching request of unknown origin. A checksum collision is safe: at worst, a request's outcome is
+    /// reported as unknown.
     occurrences: BTreeMap<u64, (usize, Decree)>,
-    /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a different ballot than it was
-    /// proposed with.
+    /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a
+    /// different ballot than it was proposed with.
     learned: Decree,
     /// No request expires before this time.
     expires_at: Option<Instant>,
@@ -104,8 +108,8 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Forgets a batch. Returns each of its requests, with a flag that is true if a request with the same bytes was committed after the
-    /// batch was sent.
+    /// Forgets a batch. Returns each of its requests, with a flag that is true if a request with the same
+    /// bytes was committed after the batch was sent.
     fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
         let was_seen = |checksum: u64| {
@@ -128,7 +132,8 @@ impl Forwarder {
         self.returned.extend(writes.map(|write| (write, fate)));
     }
 
-    /// Fails the requests whose deadline has passed at `now`, and queues them to be handed back to their callers.
+    /// Fails the requests whose deadline has passed at `now`, and queues them to be handed back to their
+    /// callers.
     fn expire(&mut self, now: Instant) {
         let is_late = |write: &Write| write.until <= now;
         let (late, waiting): (VecDeque<_>, _) = mem::take(&mut self.waiting).into_iter().partition(is_late);
@@ -141,8 +146,8 @@ impl Forwarder {
         self.expires_at = left.map(|write| write.until.max(now + SWEEP)).min();
     }
 
-    /// Forgets the batches of forwarded requests whose callers have all stopped waiting. A batch that has not reached the primary is kept,
-    /// because the primary accepts batches only in order.
+    /// Forgets the batches of forwarded requests whose callers have all stopped waiting. A batch that has not
+    /// reached the primary is kept, because the primary accepts batches only in order.
     fn forget_abandoned(&mut self) {
         let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
         let over: Vec<u64> =
@@ -152,13 +157,15 @@ impl Forwarder {
         }
     }
 
-    /// Fails each forwarded batch with `Fate::Unknown` if this replica cannot tell whether it was committed. That is the case if one of its
-    /// requests equals a committed request, but the `ForwardPlaced` message with the batch's position in the log was lost.
+    /// Fails each forwarded batch with `Fate::Unknown` if this replica cannot tell whether it was committed.
+    /// That is the case if one of its requests equals a committed request, but the `ForwardPlaced` message
+    /// with the batch's position in the log was lost.
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
-        // Fail a batch only if messages may have been lost. The primary confirms receipt of a long batch as soon as the batch is queued.
-        // The `ForwardPlaced` message, which gives the batch's position in the log, may still arrive after that confirmation.
+        // Fail a batch only if messages may have been lost. The primary confirms receipt of a long batch as
+        // soon as the batch is queued. The `ForwardPlaced` message, which gives the batch's position in the
+        // log, may still arrive after that confirmation.
         let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
         let is_lost = |batch: &Batch| {
             batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
@@ -186,7 +193,8 @@ impl Forwarder {
         }
     }
 
-    /// Schedules an immediate resend of the unconfirmed batches. Called when the connection to the primary has closed.
+    /// Schedules an immediate resend of the unconfirmed batches. Called when the connection to the primary
+    /// has closed.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.resend_at = cx.now;
     }
@@ -199,15 +207,15 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Raises `learned` above every decree in the fetched log records. Call this before the engine accepts `records`, because accepting a
-    /// record can commit it.
+    /// Raises `learned` above every decree in the fetched log records. Call this before the engine accepts
+    /// `records`, because accepting a record can commit it.
     pub(super) fn before_learning(&mut self, records: &[Record]) {
         let newest = records.iter().map(|record| record.position().decree.next()).max();
         self.learned = self.learned.max(newest.unwrap_or_default());
     }
 
-    /// After catching up, limits `learned` (the highest decree that may have been fetched from another member) to the decree of the newest
-    /// accepted vote.
+    /// After catching up, limits `learned` (the highest decree that may have been fetched from another
+    /// member) to the decree of the newest accepted vote.
     pub(super) fn after_learning(&mut self, cx: &Context) {
         self.learned = self.learned.min(cx.accepted.decree());
     }
@@ -235,8 +243,8 @@ impl Forwarder {
         [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
 
-    /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the previous term's batches is now
-    /// final.
+    /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the
+    /// previous term's batches is now final.
     pub(super) fn can_continue(
         &self,
         cx: &Context,
@@ -259,7 +267,8 @@ impl Forwarder {
         subscription: &Subscription,
     ) {
         self.has_news = false;
-        // A new primary may have replaced fetched votes and shortened the log, so lower `learned` (the highest fetched decree) to match.
+        // A new primary may have replaced fetched votes and shortened the log, so lower `learned` (the
+        // highest fetched decree) to match.
         self.after_learning(cx);
         if cx.stopped {
             return self.shut_down();
@@ -279,7 +288,8 @@ impl Forwarder {
             return;
         }
         let open: Vec<u64> = self.open().collect();
-        // A batch is not sent again while a long message is being transmitted between this replica and the primary.
+        // A batch is not sent again while a long message is being transmitted between this replica and the
+        // primary.
         let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
         self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
         if cx.now >= self.resend_at {
@@ -309,8 +319,9 @@ impl Forwarder {
         }
     }
 
-    /// Returns true once the requests that were forwarded in the previous term can no longer be committed. This always holds in a later
-    /// configuration, because a configuration commits nothing after its membership change.
+    /// Returns true once the requests that were forwarded in the previous term can no longer be committed.
+    /// This always holds in a later configuration, because a configuration commits nothing after its
+    /// membership change.
     fn is_term_settled(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         self.sent.is_empty()
             || cx.configuration.number > self.term.configuration
@@ -420,8 +431,8 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
-    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. The `requests` are those that other
-    /// callers submitted and that were committed in `decree`.
+    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. The
+    /// `requests` are those that other callers submitted and that were committed in `decree`.
     fn note_occurrences<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
         let mut requests = requests.peekable();
         if self.sent.is_empty() || requests.peek().is_none() {
@@ -440,7 +451,8 @@ impl Forwarder {
         }
     }
 
-    /// Finds this replica's forwarded requests in a newly committed vote, and puts their tokens into `tokens`.
+    /// Finds this replica's forwarded requests in a newly committed vote, and puts their tokens into
+    /// `tokens`.
     pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
         let decree = vote.decree();
         if self.sent.is_empty() {
@@ -459,7 +471,8 @@ impl Forwarder {
             let payloads = &self.sent[&number].payloads;
             if requests.get(first..first.saturating_add(payloads.len())).is_none_or(|there| payloads != there)
             {
-                // Another primary has used this decree for other requests. Leave the batch for `close_term` to resolve.
+                // Another primary has used this decree for other requests. Leave the batch for `close_term`
+                // to resolve.
             } else if is_proposal {
                 for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
                     *token = write.map_or(RequestToken::OTHER, |write| write.token);
@@ -480,8 +493,8 @@ impl Forwarder {
     }
 }
 
-/// Returns the fence of the current term, which is the last decree at which an earlier primary's proposal can still be committed. The fence
-/// is known as soon as the current primary accepts forwarded requests.
+/// Returns the fence of the current term, which is the last decree at which an earlier primary's proposal can
+/// still be committed. The fence is known as soon as the current primary accepts forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
     proposer.fence(cx).or_else(|| {
         subscription
@@ -491,8 +504,9 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
     })
 }
 
-/// Returns true if there is a live primary to forward requests to. If its connection has closed or its heartbeats have stopped, the primary
-/// may be dead or stalled. Forwarded requests would then wait a long time, and sending long batches would make the primary look alive.
+/// Returns true if there is a live primary to forward requests to. If its connection has closed or its
+/// heartbeats have stopped, the primary may be dead or stalled. Forwarded requests would then wait a long
+/// time, and sending long batches would make the primary look alive.
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
     let follows = cx.role == Role::Secondary && hears_primary(cx, subscription) && cx.has_usable_state();
     fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))

@@ -1,11 +1,11 @@
-//! Handover: the primary transfers its leadership to a named member, the successor. The primary holds back requests
-//! until the successor has every vote, and then tells the successor to start an election. The election is an ordinary
-//! one, so a handover cannot affect what is chosen. If an operator has ordered the handover, the successor first
-//! [catches up](catch_up) while the writes continue.
+//! Handover: the primary transfers its leadership to a named member, the successor. The primary holds back
+//! requests until the successor has every vote, and then tells the successor to start an election. The
+//! election is an ordinary one, so a handover cannot affect what is chosen. If an operator has ordered the
+//! handover, the successor first [catches up](catch_up) while the writes continue.
 //!
-//! A primary also hands over to itself when a member refuses its votes because of a higher promise: it *outbids* that
-//! promise with a new ballot. The primary first gets one more vote chosen. That vote proves that the owner of the
-//! promised ballot has not won, so the new ballot deposes no other primary.
+//! A primary also hands over to itself when a member refuses its votes because of a higher promise: it
+//! *outbids* that promise with a new ballot. The primary first gets one more vote chosen. That vote proves
+//! that the owner of the promised ballot has not won, so the new ballot deposes no other primary.
 
 mod catch_up;
 
@@ -23,9 +23,11 @@ use super::proposer::Proposer;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node, Position};
 use crate::wire::{HeartbeatResponse, Named, checksum};
 
-/// How long a handover holds back requests while it waits for the successor. An ordered one adds `ROUND_TRIPS`.
+/// How long a handover holds back requests while it waits for the successor. An ordered one adds
+/// `ROUND_TRIPS`.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The round trips of a handover: the last vote, the successor's status round, and `TakeOver` with the Prepare.
+/// The round trips of a handover: the last vote, the successor's status round, and `TakeOver` with the
+/// Prepare.
 const ROUND_TRIPS: u32 = 3;
 /// A longer round trip counts as this one, so that the hold has a limit.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
@@ -35,10 +37,11 @@ const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: u32 = 8;
 /// How long a member that is preferred as primary follows the same primary before it asks for leadership.
 const STEADY: Duration = Duration::from_secs(10);
-/// The delay before a member that is preferred as primary asks for leadership again, if its last request had no effect.
+/// The delay before a member that is preferred as primary asks for leadership again, if its last request had
+/// no effect.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
-/// The maximum backoff between the requests for leadership that a member sends when `spread_primary` picks it as primary. The backoff
-/// doubles after each request, because a handover may delay clients.
+/// The maximum backoff between the requests for leadership that a member sends when `spread_primary` picks it
+/// as primary. The backoff doubles after each request, because a handover may delay clients.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 /// Who wants a handover.
@@ -52,43 +55,45 @@ pub(super) enum Cause {
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The target of a handover that was requested since the last call of the engine. The request comes from an operator, or from this
-    /// primary if it falls behind.
+    /// The target of a handover that was requested since the last call of the engine. The request comes from
+    /// an operator, or from this primary if it falls behind.
     wanted: Option<(MemberId, Cause)>,
     /// The successor while it catches up. It then moves to `successor`.
     catch_up: Option<CatchUp>,
     successor: Option<Successor>,
-    /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are committed.
+    /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are
+    /// committed.
     outbids: bool,
-    /// The earliest time at which this primary may raise its ballot again because a member has refused its vote. Raising the ballot is
-    /// rate-limited, because a refusal may be wrong.
+    /// The earliest time at which this primary may raise its ballot again because a member has refused its
+    /// vote. Raising the ballot is rate-limited, because a refusal may be wrong.
     outbids_after: Instant,
-    /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while members keep refusing the
-    /// primary's votes.
+    /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while
+    /// members keep refusing the primary's votes.
     pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
     /// When this replica next asks for leadership, if it is preferred as primary.
     asks_at: Option<Instant>,
-    /// When this replica last asked to become primary, and how long it waits before asking again. Used only if `spread_primary` picks this
-    /// replica as the member that should lead.
+    /// When this replica last asked to become primary, and how long it waits before asking again. Used only
+    /// if `spread_primary` picks this replica as the member that should lead.
     asked: Option<(Instant, Duration)>,
-    /// When this replica was told to take over on an operator's order. It stays set during that election and the
-    /// resulting term.
+    /// When this replica was told to take over on an operator's order. It stays set during that election and
+    /// the resulting term.
     named_at: Option<Instant>,
     /// The term of a primary that stepped down, and the member that it named as its successor.
     heir: Option<(Term, MemberId)>,
 }
 
-/// The member that should lead when primaries are spread over machines: the voter with the highest hash of its id and
-/// address. The members of each set have their own addresses, so different sets choose independently. A change of the
-/// members alters the choice only if the chosen member leaves, or if a new member has a higher hash.
+/// The member that should lead when primaries are spread over machines: the voter with the highest hash of
+/// its id and address. The members of each set have their own addresses, so different sets choose
+/// independently. A change of the members alters the choice only if the chosen member leaves, or if a new
+/// member has a higher hash.
 pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
     let hash = |node: &&Node| {
         let entry =
             [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
-        // Scramble the checksum with the PRNG, because the checksum is a linear function. Otherwise sets with similar addresses would all
-        // pick the same member.
+        // Scramble the checksum with the PRNG, because the checksum is a linear function. Otherwise sets with
+        // similar addresses would all pick the same member.
         (Prng::new(checksum(&entry)).next_u64(), node.id)
     };
     members.voters().max_by_key(hash).map(|node| node.id)
@@ -106,7 +111,8 @@ struct Successor {
     round_trip: Duration,
     /// This primary's newest vote when it last sent `TakeOver`, and when it first sent one for that vote.
     told: Option<(Position, Instant)>,
-    /// When `TakeOver` is sent again. That keeps it valid until a distant successor has ended its status round.
+    /// When `TakeOver` is sent again. That keeps it valid until a distant successor has ended its status
+    /// round.
     repeats_at: Option<Instant>,
 }
 
@@ -205,8 +211,9 @@ impl Handover {
         self.heir = Some((cx.term(), member));
     }
 
-    /// Returns how long this replica delays its election if the primary has named another member as successor. The delay lets the successor
-    /// win, because simultaneous candidates can hold each other up [V7-57].
+    /// Returns how long this replica delays its election if the primary has named another member as
+    /// successor. The delay lets the successor win, because simultaneous candidates can hold each other
+    /// up [V7-57].
     pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
         let (_, heir) = self
             .heir
@@ -214,22 +221,23 @@ impl Handover {
         Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
     }
 
-    /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing is recorded if the automatic
-    /// choice of a primary (`spread_primary`) is this replica anyway.
+    /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing
+    /// is recorded if the automatic choice of a primary (`spread_primary`) is this replica anyway.
     pub(super) fn on_named(&mut self, cx: &Context) {
         self.named_at = (!is_spread_primary(cx)).then_some(cx.now);
     }
 
-    /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary. This primary refuses if it is
-    /// preferred too, so that leadership does not bounce between the two. It also refuses if an operator chose it, so that the automatic
-    /// spreading of primaries over machines does not undo that choice.
+    /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary.
+    /// This primary refuses if it is preferred too, so that leadership does not bounce between the two. It
+    /// also refuses if an operator chose it, so that the automatic spreading of primaries over machines does
+    /// not undo that choice.
     pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
         let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
         !cx.settings.prefers_to_lead && !stays
     }
 
-    /// Requests leadership if this secondary is the preferred primary, has followed the current primary for long enough, and could serve at
-    /// once.
+    /// Requests leadership if this secondary is the preferred primary, has followed the current primary for
+    /// long enough, and could serve at once.
     fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
         let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
         if cx.now < asks_at || cx.is_refuted || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
@@ -277,7 +285,8 @@ impl Handover {
         self.successor = Some(Successor { member, until, round_trip, told: None, repeats_at: None });
     }
 
-    /// Starts to raise this primary's ballot above the ballot that a member has promised. Returns false if that is not allowed now.
+    /// Starts to raise this primary's ballot above the ballot that a member has promised. Returns false if
+    /// that is not allowed now.
     pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
         let serves = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
         let begins = serves && cx.now >= self.outbids_after;
@@ -291,18 +300,20 @@ impl Handover {
         begins
     }
 
-    /// Called when the first vote of a term is chosen. Starts the pause before this primary may raise its ballot again.
+    /// Called when the first vote of a term is chosen. Starts the pause before this primary may raise its
+    /// ballot again.
     pub(super) fn on_established(&mut self, cx: &Context) {
         self.outbids_after = cx.now + self.pause;
     }
 
-    /// Whether the primary may now send a Prepare to raise its ballot above the ballot that a member has promised.
+    /// Whether the primary may now send a Prepare to raise its ballot above the ballot that a member has
+    /// promised.
     pub(super) fn may_outbid(&self, proposer: &Proposer) -> bool {
         self.outbids && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
-    /// Advances the handover. A secondary that is preferred as primary asks for leadership. A primary either tells its successor to take
-    /// over, or abandons the handover.
+    /// Advances the handover. A secondary that is preferred as primary asks for leadership. A primary either
+    /// tells its successor to take over, or abandons the handover.
     pub(super) fn advance(
         &mut self,
         cx: &Context,
@@ -316,8 +327,9 @@ impl Handover {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
         }
-        // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an empty vote, which a draining
-        // primary never proposes, so the queued requests would be blocked for ever.
+        // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an
+        // empty vote, which a draining primary never proposes, so the queued requests would be blocked for
+        // ever.
         self.outbids &= !proposer.is_draining();
         if let Some(catch_up) = &mut self.catch_up {
             if cx.now >= catch_up.gives_up_at() {

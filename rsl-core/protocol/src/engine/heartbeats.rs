@@ -1,7 +1,8 @@
-//! What a primary does for its [subscribers](super::subscription): it sends heartbeats, tells them which votes are chosen, and lets them
-//! save checkpoints one at a time.
+//! What a primary does for its [subscribers](super::subscription): it sends heartbeats, tells them which
+//! votes are chosen, and lets them save checkpoints one at a time.
 //!
-//! An idle set writes nothing to its logs while all members report that they have the newest vote and need no further vote.
+//! An idle set writes nothing to its logs while all members report that they have the newest vote and need no
+//! further vote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use super::proposer::Proposer;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Heartbeat, HeartbeatResponse, Named};
 
-/// How long the primary waits for a next vote before it announces a commit in a separate `Chosen` message. Under load, the next vote
-/// carries that information.
+/// How long the primary waits for a next vote before it announces a commit in a separate `Chosen` message.
+/// Under load, the next vote carries that information.
 const CHOSEN_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
@@ -37,11 +38,13 @@ pub(super) struct Heartbeats {
     last: Instant,
     /// When the next heartbeat is due.
     next_at: Instant,
-    /// The highest decree whose commit was announced, in a vote or a `Chosen` message, to all members that subscribe to heartbeats.
+    /// The highest decree whose commit was announced, in a vote or a `Chosen` message, to all members that
+    /// subscribe to heartbeats.
     told: Decree,
     /// When to announce the decrees that were committed after `told`.
     tells_at: Option<Instant>,
-    /// The time of the last heartbeat at which the set was idle, which means that no member needed another vote.
+    /// The time of the last heartbeat at which the set was idle, which means that no member needed another
+    /// vote.
     idle_at: Option<Instant>,
     /// The member whose turn it is to save a checkpoint.
     saver: Option<MemberId>,
@@ -70,7 +73,8 @@ impl Heartbeats {
         !self.subscribers.is_empty()
     }
 
-    /// Returns true if every peer has recently reported that it holds the newest vote and needs no further vote.
+    /// Returns true if every peer has recently reported that it holds the newest vote and needs no further
+    /// vote.
     pub(super) fn all_hold_newest(&self, cx: &Context) -> bool {
         let is_idle = |member| {
             self.subscribers.get(member).is_some_and(|known| {
@@ -134,7 +138,8 @@ impl Heartbeats {
         }
     }
 
-    /// Makes the next heartbeat due at once, because the primary has new information for the members that receive heartbeats.
+    /// Makes the next heartbeat due at once, because the primary has new information for the members that
+    /// receive heartbeats.
     pub(super) const fn hasten(&mut self, cx: &Context) {
         self.next_at = cx.now;
     }
@@ -155,7 +160,8 @@ impl Heartbeats {
         self.due_at(proposer).into_iter().chain(self.tells_at).min()
     }
 
-    /// Sends a heartbeat to each subscriber that has replied recently. `is_idle` is true if no member needs another vote.
+    /// Sends a heartbeat to each subscriber that has replied recently. `is_idle` is true if no member needs
+    /// another vote.
     pub(super) fn broadcast(
         &mut self,
         cx: &Context,
@@ -188,8 +194,8 @@ impl Heartbeats {
         }
     }
 
-    /// Announces the chosen decrees to the members that subscribe to heartbeats. A member that waits for its forwarded requests is told at
-    /// once, and the others are told after `CHOSEN_DELAY`.
+    /// Announces the chosen decrees to the members that subscribe to heartbeats. A member that waits for its
+    /// forwarded requests is told at once, and the others are told after `CHOSEN_DELAY`.
     pub(super) fn tell_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let Heartbeats { subscribers, told, tells_at, .. } = self;
         let passed = cx.passed;

@@ -63,8 +63,9 @@ pub enum Event {
         /// The last durable record.
         through: AppendSeq,
     },
-    /// The application has executed all decrees up to `decree`. One event may cover several decrees, but it ends at any decree that
-    /// requests a checkpoint. The application then pauses until `Apply::Save` or `Apply::Release`.
+    /// The application has executed all decrees up to `decree`. One event may cover several decrees, but it
+    /// ends at any decree that requests a checkpoint. The application then pauses until `Apply::Save` or
+    /// `Apply::Release`.
     Executed {
         /// The last executed decree.
         decree: Decree,
@@ -87,8 +88,8 @@ pub enum Event {
         /// The answer.
         answer: Answer,
     },
-    /// Delivers log records that were fetched with `FetchVotes`. They are decoded, have correct checksums, and are in the order in which
-    /// they arrived.
+    /// Delivers log records that were fetched with `FetchVotes`. They are decoded, have correct checksums,
+    /// and are in the order in which they arrived.
     Fetched {
         /// The id of the fetch. The engine drops log records that belong to a cancelled fetch.
         fetch: FetchId,
@@ -102,36 +103,43 @@ pub enum Event {
         /// The result of the fetch.
         outcome: FetchOutcome,
     },
-    /// Reports the current state of the connections to the peers. The driver must include this event whenever it calls the engine for an
-    /// expired deadline.
+    /// Reports the current state of the connections to the peers. The driver must include this event whenever
+    /// it calls the engine for an expired deadline.
     Links(Vec<PeerLink>),
-    /// Starts a consistent read, which needs a majority. The token is returned in [`Output::reads`](super::Output::reads) once the read
-    /// index is committed.
+    /// Starts a consistent read, which needs a majority. The token is returned in
+    /// [`Output::reads`](super::Output::reads) once the read index is committed.
     Read(ReadToken),
-    /// Sets the minimum time between two read index queries. The limit exists because legacy members log each query.
+    /// Sets the minimum time between two read index queries. The limit exists because legacy members log each
+    /// query.
     ReadInterval(Duration),
     /// Tells this primary to copy the checkpoint that the other members save after this decree.
     CopyCheckpoint(Decree),
     /// The member that serves this fetch has timed out. A separate event then ends the fetch.
     SourceSilent(FetchId),
-    /// Reports the oldest decree that the learn port can serve. It may lie in a log file that the engine no longer tracks.
+    /// Reports the oldest decree that the learn port can serve. It may lie in a log file that the engine no
+    /// longer tracks.
     ServesFrom(Decree),
     /// Some files are damaged. To replace them, the engine starts a new log file and takes a checkpoint.
     FilesDamaged,
-    /// Sets whether this replica turns on pipelining (several votes in flight) when it is primary. Allow it only if all members support
-    /// version 7, because older members can no longer participate afterwards. This event cannot turn pipelining off again.
+    /// Sets whether this replica turns on pipelining (several votes in flight) when it is primary. Allow it
+    /// only if all members support version 7, because older members can no longer participate afterwards.
+    /// This event cannot turn pipelining off again.
     MayPipeline(bool),
-    /// An operator lets this replica vote although its log may be incomplete. The replica first catches up with the members that answer.
+    /// An operator lets this replica vote although its log may be incomplete. The replica first catches up
+    /// with the members that answer.
     Vouched,
-    /// A member of a proposed configuration has answered [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
+    /// A member of a proposed configuration has answered
+    /// [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
     Newcomer(Box<StatusResponse>),
-    /// Another part of a long message was sent to or received from this member. The message is not complete yet.
+    /// Another part of a long message was sent to or received from this member. The message is not complete
+    /// yet.
     Traffic(MemberId),
     /// Hands leadership over to this member. Only the primary and that member act on the event.
     HandOver(MemberId),
     /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
-    /// An operator's [`SaveCheckpoint`](Event::SaveCheckpoint), which waits only briefly for its turn [XFER-57].
+    /// An operator's [`SaveCheckpoint`](Event::SaveCheckpoint), which waits only briefly for its
+    /// turn [XFER-57].
     OrderCheckpoint(Decree),
     /// Sets what this replica offers in place of damaged files, until its next checkpoint. If that is not its
     /// newest checkpoint, the engine replaces the newest one [XFER-56].
@@ -142,12 +150,14 @@ pub enum Event {
     Forward(Vec<Write>),
     /// The connection to this member has closed, or was refused.
     Closed(MemberId),
-    /// The connection to this member has ended, and the messages sent on it may be lost. The next message opens a new connection.
+    /// The connection to this member has ended, and the messages sent on it may be lost. The next message
+    /// opens a new connection.
     Reset(MemberId),
     /// Sets the maximum size of a vote to the lowest known limit among the members. The value is at most
     /// [`Parameters::max_vote_len`](super::Parameters).
     VoteLimit(u64),
-    /// The oldest running checkpoint save continues in the background, while the application executes further decrees.
+    /// The oldest running checkpoint save continues in the background, while the application executes further
+    /// decrees.
     SavesAside,
     /// The application had no state, and has now received it.
     StateArrived,
@@ -155,36 +165,42 @@ pub enum Event {
     FastFailoverOff,
     /// Sets the maximum time between two votes.
     HeartbeatInterval(Duration),
-    /// Sets whether a primary holds back requests and membership changes. It must do so until a majority knows the set's identity.
+    /// Sets whether a primary holds back requests and membership changes. It must do so until a majority
+    /// knows the set's identity.
     AwaitsIdentity(bool),
-    /// This replica has lost data: another member has seen it with a newer data directory or a longer log. The value is a decree that this
-    /// replica once held [V7-46].
+    /// This replica has lost data: another member has seen it with a newer data directory or a longer log.
+    /// The value is a decree that this replica once held [V7-46].
     Outdated(Decree),
-    /// Tells a replica whose data directory may be incomplete what the other members have reported about the founding of the set. The
-    /// engine handles this event before any messages that it receives in the same call.
+    /// Tells a replica whose data directory may be incomplete what the other members have reported about the
+    /// founding of the set. The engine handles this event before any messages that it receives in the same
+    /// call.
     Founding(Founding),
-    /// This replica has diverged: the requests that it executed differ from those of a majority. It never participates again [V7-47].
+    /// This replica has diverged: the requests that it executed differ from those of a majority. It never
+    /// participates again [V7-47].
     Differs,
-    /// This replica now joins another set. Its data directory holds none of the previous set's history [V7-55].
+    /// This replica now joins another set. Its data directory holds none of the previous set's
+    /// history [V7-55].
     OtherSet,
-    /// Lets this replica vote although its application has no state. This applies while the replica waits for a repair: the skip of a
-    /// command, or the copy of another member's state. The replica may also become primary if the driver allows that [V7-52].
+    /// Lets this replica vote although its application has no state. This applies while the replica waits for
+    /// a repair: the skip of a command, or the copy of another member's state. The replica may also become
+    /// primary if the driver allows that [V7-52].
     CountsWithoutState,
-    /// Sets whether the application's state contradicts the log. If so, this replica does not become primary. It still votes, because its
-    /// log is correct [V7-58].
+    /// Sets whether the application's state contradicts the log. If so, this replica does not become primary.
+    /// It still votes, because its log is correct [V7-58].
     Refuted(bool),
-    /// Overrides the checkpoint and log range that this replica offers to other members, because a member that runs an older build may be
-    /// unable to load the newest checkpoint [V7-63].
+    /// Overrides the checkpoint and log range that this replica offers to other members, because a member
+    /// that runs an older build may be unable to load the newest checkpoint [V7-63].
     Offers(Option<LogRange>),
-    /// Sets whether a primary saves its own checkpoints instead of copying them from other members. It must do so if it cannot use their
-    /// checkpoints [V7-63].
+    /// Sets whether a primary saves its own checkpoints instead of copying them from other members. It must
+    /// do so if it cannot use their checkpoints [V7-63].
     SavesItself(bool),
-    /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary. If so, the primary does not
-    /// throttle writes [V7-65].
+    /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary.
+    /// If so, the primary does not throttle writes [V7-65].
     ExcusesLag(bool),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
-    /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can write their logs [V7-56].
+    /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can
+    /// write their logs [V7-56].
     NeedsVote,
 }
 
@@ -193,16 +209,16 @@ pub enum Event {
 pub enum Command {
     /// Requests in the order in which they were queued. The engine aborts them if it is not primary.
     Replicate(Vec<Request>),
-    /// Proposes a new member list, which the driver has already validated [PROTO-101]. The change is aborted if this replica is not
-    /// primary.
+    /// Proposes a new member list, which the driver has already validated [PROTO-101]. The change is aborted
+    /// if this replica is not primary.
     ChangeConfiguration {
         /// The new members.
         members: Arc<MemberSet>,
         /// The token of the configuration change.
         token: ChangeToken,
     },
-    /// Adopts the first member list of a new set, and waits until a primary is elected [PROTO-159]. The result is reported in
-    /// `Effect::BootstrapEnded`.
+    /// Adopts the first member list of a new set, and waits until a primary is elected [PROTO-159]. The
+    /// result is reported in `Effect::BootstrapEnded`.
     Bootstrap {
         /// The first members of the set.
         members: Arc<MemberSet>,
@@ -219,8 +235,8 @@ pub enum Command {
     SetVotePayload(u64),
     /// Whether checkpoints may be saved [XFER-39].
     AllowSaveState(bool),
-    /// Sets whether this replica acknowledges votes and Prepares. If `use_global_accept_flag` is set, the engine uses this value instead of
-    /// asking the application [PROTO-85].
+    /// Sets whether this replica acknowledges votes and Prepares. If `use_global_accept_flag` is set, the
+    /// engine uses this value instead of asking the application [PROTO-85].
     SetAcceptMessages(bool),
     /// The application has copied a checkpoint, which is durable under its final name [XFER-27].
     InstallCheckpoint(CheckpointInfo),
@@ -239,7 +255,8 @@ pub struct Request {
     pub token: RequestToken,
     /// The request gets a decree of its own [PROTO-99].
     pub exclusive: bool,
-    /// The request gets a decree of its own, as with `exclusive`, and this primary accepts no further requests [PROTO-99].
+    /// The request gets a decree of its own, as with `exclusive`, and this primary accepts no further
+    /// requests [PROTO-99].
     pub last_decree: bool,
 }
 
@@ -271,9 +288,11 @@ pub enum Answer {
 /// The result of fetching log records or a checkpoint from another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchOutcome {
-    /// A transfer of log records has ended, normally or with an error. The records received so far remain valid.
+    /// A transfer of log records has ended, normally or with an error. The records received so far remain
+    /// valid.
     VotesEnded {
-        /// True if the source was reached but had no log records to send. False if it was unreachable or the stream broke.
+        /// True if the source was reached but had no log records to send. False if it was unreachable or the
+        /// stream broke.
         empty: bool,
     },
     /// The checkpoint is durable under its final name.

@@ -1,7 +1,8 @@
 //! Retains the log files that lagging members still need, even after newer checkpoints.
 //!
-//! While a member copies one checkpoint, the set may already save the next. If the log between the two were deleted, the member would have
-//! to copy again, possibly for ever. Every member retains the files, because the lagging member may fetch from any of them.
+//! While a member copies one checkpoint, the set may already save the next. If the log between the two were
+//! deleted, the member would have to copy again, possibly for ever. Every member retains the files, because
+//! the lagging member may fetch from any of them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -45,8 +46,8 @@ impl LaggingMembers {
         }
     }
 
-    /// Retains the log from `decree` on, so that `member` can catch up. If this replica no longer serves `decree`, retains all of the log
-    /// that it still serves.
+    /// Retains the log from `decree` on, so that `member` can catch up. If this replica no longer serves
+    /// `decree`, retains all of the log that it still serves.
     pub(super) fn keep_logs_for(
         &mut self,
         cx: &Context,
@@ -79,8 +80,8 @@ impl LaggingMembers {
         self.lacks_space = true;
     }
 
-    /// Stops keeping old log files for members that have left the set. If the disk is full, stops keeping them for any member, and returns
-    /// true.
+    /// Stops keeping old log files for members that have left the set. If the disk is full, stops keeping
+    /// them for any member, and returns true.
     pub(super) fn prune(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) -> bool {
         let is_full = mem::take(&mut self.lacks_space);
         if self.needs.is_empty() || cx.stopped {
@@ -93,8 +94,8 @@ impl LaggingMembers {
         is_full
     }
 
-    /// Polls the lagging members for their positions. Polling is needed because legacy members report a position only on request, and
-    /// because a secondary does not see other members' acknowledgements.
+    /// Polls the lagging members for their positions. Polling is needed because legacy members report a
+    /// position only on request, and because a secondary does not see other members' acknowledgements.
     pub(super) fn poll(&mut self, cx: &Context, out: &mut Emitter) {
         if !cx.stopped && is_due(self.deadline(), cx.now) {
             self.ask_at = cx.now + cx.settings.initialize_retry_interval;
@@ -104,16 +105,17 @@ impl LaggingMembers {
         }
     }
 
-    /// Returns the oldest decree that the log must retain. Stops tracking any lagging member that would need too many bytes of old log
-    /// files.
+    /// Returns the oldest decree that the log must retain. Stops tracking any lagging member that would need
+    /// too many bytes of old log files.
     pub(super) fn first_needed(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         checkpoints: &Checkpointing,
     ) -> Decree {
-        // The limit on the log bytes kept for lagging members grows with the checkpoint's size. That is enough for any member that copies
-        // the checkpoint faster than the set writes, because the log then grows by less than the checkpoint's size during the copy.
+        // The limit on the log bytes kept for lagging members grows with the checkpoint's size. That is
+        // enough for any member that copies the checkpoint faster than the set writes, because the log then
+        // grows by less than the checkpoint's size during the copy.
         self.give_up(
             cx,
             out,

@@ -29,23 +29,26 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
-/// The shortest pause before the next round of status queries, while this replica waits for votes to reach the disks of other members.
+/// The shortest pause before the next round of status queries, while this replica waits for votes to reach
+/// the disks of other members.
 const SHORTEST_ROUND: Duration = Duration::from_millis(2);
 
-/// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see `yields`). The limit applies
-/// even if the failed primary still has log entries that no other member has fetched.
+/// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see
+/// `yields`). The limit applies even if the failed primary still has log entries that no other member has
+/// fetched.
 const MOST_PAUSES: u32 = 16;
 
-/// A pending call of `AttemptPromotion`, which asks this replica to become primary. The call stays valid for one election delay, or until a
-/// Prepare is sent [HARD-332]. The legacy library instead drops the call if another member is one decree ahead, which is common under
-/// load [PROTO-122].
+/// A pending call of `AttemptPromotion`, which asks this replica to become primary. The call stays valid for
+/// one election delay, or until a Prepare is sent [HARD-332]. The legacy library instead drops the call if
+/// another member is one decree ahead, which is common under load [PROTO-122].
 #[derive(Debug)]
 struct Promotion {
     /// When to ask the other members for their status again.
     again_at: Instant,
     /// When this request to become primary expires.
     until: Instant,
-    /// Set if the primary requested this takeover. The request expires when the primary proposes another vote.
+    /// Set if the primary requested this takeover. The request expires when the primary proposes another
+    /// vote.
     is_asked: bool,
 }
 
@@ -57,23 +60,27 @@ pub(super) struct Leadership {
     traffic: Traffic,
     /// Call an election at once, without waiting for the election timer.
     is_forced: bool,
-    /// Whether this replica's last election followed a handover, a call by the application or a change of the members. See
-    /// [`Engine::is_election_planned`](super::Engine::is_election_planned).
+    /// Whether this replica's last election followed a handover, a call by the application or a change of the
+    /// members. See [`Engine::is_election_planned`](super::Engine::is_election_planned).
     is_planned: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
     /// When this replica last failed as primary.
     failed_at: Option<Instant>,
-    /// Set if this replica has rejected a candidate for having an older log. Cleared when this replica becomes a candidate.
+    /// Set if this replica has rejected a candidate for having an older log. Cleared when this replica
+    /// becomes a candidate.
     has_refused: bool,
-    /// The time of each voter's latest answer. Only answers that arrived after this replica failed as primary are recorded.
+    /// The time of each voter's latest answer. Only answers that arrived after this replica failed as primary
+    /// are recorded.
     answered_at: BTreeMap<MemberId, Instant>,
-    /// When an initializing replica next asks the other members for their status. `None` while the replica waits for a fetch to end or for
-    /// the application to reply.
+    /// When an initializing replica next asks the other members for their status. `None` while the replica
+    /// waits for a fetch to end or for the application to reply.
     status_round_at: Option<Instant>,
-    /// The Prepare with the highest ballot that arrived while this replica waited for status replies, with its origin and its arrival time.
+    /// The Prepare with the highest ballot that arrived while this replica waited for status replies, with
+    /// its origin and its arrival time.
     rival: Option<(Origin, Prepare, Instant)>,
-    /// The id of the unanswered `CanBecomePrimary` question to the application. A change of role or configuration cancels the question.
+    /// The id of the unanswered `CanBecomePrimary` question to the application. A change of role or
+    /// configuration cancels the question.
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
     candidate: Option<Candidate>,
@@ -81,8 +88,8 @@ pub(super) struct Leadership {
     pause: Duration,
     /// The members whose connection has closed since the last call of the engine.
     closed: BTreeSet<MemberId>,
-    /// The sender of the last vote that arrived while this replica was catching up, and when that sender's next vote is
-    /// due.
+    /// The sender of the last vote that arrived while this replica was catching up, and when that sender's
+    /// next vote is due.
     live_primary: Option<(MemberId, Instant)>,
 }
 
@@ -116,7 +123,8 @@ impl Leadership {
         }
     }
 
-    /// Handles the primary's request that this replica become the next primary. The request expires after `patience`.
+    /// Handles the primary's request that this replica become the next primary. The request expires after
+    /// `patience`.
     pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             self.attempt_promotion(cx, patience);
@@ -135,15 +143,16 @@ impl Leadership {
         }
     }
 
-    /// Notes that this primary makes no progress, so that it leaves the next election to the others. Otherwise it would
-    /// win again, because it is ahead and is the first to notice the failure.
+    /// Notes that this primary makes no progress, so that it leaves the next election to the others.
+    /// Otherwise it would win again, because it is ahead and is the first to notice the failure.
     pub(super) fn yield_to_others(&mut self, cx: &Context) {
         self.failed_at = Some(cx.now);
     }
 
-    /// Returns true if this replica must stay out of elections because it recently failed as primary. It waits at least until the other
-    /// members' election timers have expired. It waits longer if no majority holds its last proposals, because those undelivered entries
-    /// would let it win every election. The longer wait applies only if the other members can form a majority without this replica [V7-57].
+    /// Returns true if this replica must stay out of elections because it recently failed as primary. It
+    /// waits at least until the other members' election timers have expired. It waits longer if no majority
+    /// holds its last proposals, because those undelivered entries would let it win every election. The
+    /// longer wait applies only if the other members can form a majority without this replica [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let shortest = 2 * cx.majority_timeout();
         let answers = |member: &MemberId| {
@@ -154,13 +163,14 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// Records that this replica has rejected a candidate for having an older log. With the legacy timers, such a candidate keeps trying
-    /// for a long time, even if it cannot win without this replica.
+    /// Records that this replica has rejected a candidate for having an older log. With the legacy timers,
+    /// such a candidate keeps trying for a long time, even if it cannot win without this replica.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }
 
-    /// Queries the other members' status again if a call of `AttemptPromotion` has not made this replica a candidate yet.
+    /// Queries the other members' status again if a call of `AttemptPromotion` has not made this replica a
+    /// candidate yet.
     pub(super) fn renew_promotion(&mut self, cx: &Context) {
         if cx.role != Role::Secondary {
             return;
@@ -179,14 +189,15 @@ impl Leadership {
         self.is_forced || is_due(self.timer.deadline(), cx.now)
     }
 
-    /// Returns when this secondary starts its next round of status queries: when its election timer fires, or when it retries a request to
-    /// become primary.
+    /// Returns when this secondary starts its next round of status queries: when its election timer fires, or
+    /// when it retries a request to become primary.
     pub(super) fn election_deadline(&self) -> Option<Instant> {
         let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
         self.timer.deadline().into_iter().chain(again).min()
     }
 
-    /// Reschedules an election that could not start. The retry is due at `lease_end` if that is set, and otherwise after a backoff.
+    /// Reschedules an election that could not start. The retry is due at `lease_end` if that is set, and
+    /// otherwise after a backoff.
     pub(super) fn defer_election(
         &mut self,
         cx: &Context,
@@ -199,8 +210,8 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
     }
 
-    /// Handles a change of role. Resets the candidacy, the pending `CanBecomePrimary` question and the round of status queries, even if the
-    /// new role equals the old one.
+    /// Handles a change of role. Resets the candidacy, the pending `CanBecomePrimary` question and the round
+    /// of status queries, even if the new role equals the old one.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
@@ -208,7 +219,8 @@ impl Leadership {
             let begins_configuration = cx.configuration.number > 1 && cx.accepted.ballot() == Ballot::EMPTY;
             self.is_planned = self.is_forced || begins_configuration;
         }
-        // A candidate that has failed needs a pre-vote for its next attempt, even if the first attempt was forced.
+        // A candidate that has failed needs a pre-vote for its next attempt, even if the first attempt was
+        // forced.
         if matches!(cx.role, Role::Secondary | Role::Primary)
             || (cx.role == Role::Preparing && cx.settings.fast_failover)
         {
@@ -219,13 +231,14 @@ impl Leadership {
         }
     }
 
-    /// Sets the retry timer for a round of status queries that has just started. If the round has no result by then, another round starts.
+    /// Sets the retry timer for a round of status queries that has just started. If the round has no result
+    /// by then, another round starts.
     pub(super) fn start_round_timer(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
 
-    /// Stops the periodic status queries while a fetch runs. Also forgets the pending `CanBecomePrimary` question to the application,
-    /// because the answer would be out of date after the fetch.
+    /// Stops the periodic status queries while a fetch runs. Also forgets the pending `CanBecomePrimary`
+    /// question to the application, because the answer would be out of date after the fetch.
     pub(super) const fn suspend_rounds(&mut self) {
         self.question = None;
         self.status_round_at = None;
@@ -253,14 +266,14 @@ impl Leadership {
         self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
     }
 
-    /// Whether another candidate's Prepare arrived while this replica waited for status replies, and this replica has not promised that
-    /// ballot yet.
+    /// Whether another candidate's Prepare arrived while this replica waited for status replies, and this
+    /// replica has not promised that ballot yet.
     pub(super) fn has_rival(&self, cx: &Context) -> bool {
         self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
     }
 
-    /// Removes and returns another candidate's Prepare, which was buffered while this replica waited for status replies. Returns `None` if
-    /// that Prepare is stale [V7-57].
+    /// Removes and returns another candidate's Prepare, which was buffered while this replica waited for
+    /// status replies. Returns `None` if that Prepare is stale [V7-57].
     pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let (from, prepare, at) = self.rival.take()?;
         let is_open =
@@ -279,8 +292,8 @@ impl Leadership {
         self.question.is_some()
     }
 
-    /// If `question` is the id of the pending question to the application, clears that question and returns true. Otherwise returns false,
-    /// which means that the application's answer is stale.
+    /// If `question` is the id of the pending question to the application, clears that question and returns
+    /// true. Otherwise returns false, which means that the application's answer is stale.
     pub(super) fn take_question(&mut self, question: QuestionId) -> bool {
         self.question.take_if(|asked| *asked == question).is_some()
     }
@@ -291,9 +304,9 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Declined);
     }
 
-    /// Returns true if a change of role is hidden from the application, which still regards this replica as primary. This happens while a
-    /// primary is re-elected with a higher ballot, and while a sole member moves to another single-member
-    /// configuration [PROTO-133] [PROTO-146].
+    /// Returns true if a change of role is hidden from the application, which still regards this replica as
+    /// primary. This happens while a primary is re-elected with a higher ballot, and while a sole member
+    /// moves to another single-member configuration [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
         proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
     }

@@ -23,8 +23,8 @@ use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 pub(super) use records::Learned;
 use silent::SilentSources;
 
-/// After this many fetches from one member have returned nothing, the replica assumes that the member lacks the needed log
-/// entries [HARD-372].
+/// After this many fetches from one member have returned nothing, the replica assumes that the member lacks
+/// the needed log entries [HARD-372].
 const MAX_EMPTY_ANSWERS: u32 = 2;
 
 /// The status answer of a member.
@@ -63,8 +63,9 @@ pub(super) enum RoundOutcome {
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can serve a newer log or checkpoint. `is_led` is true if the set nevertheless seems to have a primary: a member reports
-    /// a higher decree than this replica has, and votes for later decrees are arriving.
+    /// No member can serve a newer log or checkpoint. `is_led` is true if the set nevertheless seems to have
+    /// a primary: a member reports a higher decree than this replica has, and votes for later decrees are
+    /// arriving.
     UpToDate {
         is_led: bool,
     },
@@ -87,27 +88,29 @@ struct Learning {
     base: Option<Vote>,
     /// The decree of the last fetched vote that has a `Link` to its predecessor.
     reached: Option<Decree>,
-    /// The decree of the oldest cached vote. The fetch may end when it reaches this decree, because the cache continues from there.
+    /// The decree of the oldest cached vote. The fetch may end when it reaches this decree, because the cache
+    /// continues from there.
     need: Option<Decree>,
     /// The position of the last vote or reconfiguration decision that the transfer has delivered.
     last: Option<Position>,
     /// The decree and ballot of the newest accepted vote when the fetch started.
     started_at: Position,
-    /// The decree of the last fetched vote that has no `Link` to its predecessor. Set only if the local log has the same value for that
-    /// decree, under any ballot.
+    /// The decree of the last fetched vote that has no `Link` to its predecessor. Set only if the local log
+    /// has the same value for that decree, under any ballot.
     same_value: Option<Decree>,
-    /// The proposer of the last fetched vote, if the local log has a different value for the same decree and ballot. Such a conflict need
-    /// not be an error. One of the two votes may have been constructed by a replica that was catching up, and a vote with a higher ballot
-    /// then replaces both [XFER-16].
+    /// The proposer of the last fetched vote, if the local log has a different value for the same decree and
+    /// ballot. Such a conflict need not be an error. One of the two votes may have been constructed by a
+    /// replica that was catching up, and a vote with a higher ballot then replaces both [XFER-16].
     conflict: Option<MemberId>,
-    /// Buffers fetched votes that have a `Link` to their predecessor and are not in the local log. They are accepted once the last buffered
-    /// vote is newer than the newest local vote [V7-18].
+    /// Buffers fetched votes that have a `Link` to their predecessor and are not in the local log. They are
+    /// accepted once the last buffered vote is newer than the newest local vote [V7-18].
     pending: VecDeque<Vote>,
     /// The total length of the votes in `pending`, in bytes.
     pending_len: u64,
 }
 
-/// The state of catching up: the members' replies to this round of status queries, and the transfer chosen from those replies.
+/// The state of catching up: the members' replies to this round of status queries, and the transfer chosen
+/// from those replies.
 #[derive(Debug, Default)]
 pub(super) struct Learner {
     /// The latest reply of each member in the current round of status queries.
@@ -116,12 +119,13 @@ pub(super) struct Learner {
     failed_logs: BTreeSet<MemberId>,
     /// The members whose checkpoint could not be copied in the current round of status queries [HARD-378].
     failed_copies: BTreeSet<MemberId>,
-    /// For each member, the number of fetches from it that returned nothing. Cleared when a fetch makes progress.
+    /// For each member, the number of fetches from it that returned nothing. Cleared when a fetch makes
+    /// progress.
     empty: BTreeMap<MemberId, u32>,
     /// The running transfer of votes, if any.
     learning: Option<Learning>,
-    /// The running copy of a checkpoint that will replace this replica's state. The tuple holds the transfer id, the source member, and the
-    /// checkpoint's announced decree.
+    /// The running copy of a checkpoint that will replace this replica's state. The tuple holds the transfer
+    /// id, the source member, and the checkpoint's announced decree.
     copying: Option<(FetchId, MemberId, Decree)>,
     silent: SilentSources,
 }
@@ -134,7 +138,8 @@ impl Learner {
         self.silent.start_round();
     }
 
-    /// Returns true if `member` is avoided as a source, because it recently stopped responding during a transfer.
+    /// Returns true if `member` is avoided as a source, because it recently stopped responding during a
+    /// transfer.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.silent.avoids(cx, member)
     }
@@ -147,8 +152,8 @@ impl Learner {
         }
     }
 
-    /// Cancels the running fetch, and marks the member that served it as unresponsive. Does nothing if `member` serves the fetch. Returns
-    /// true if a fetch was cancelled.
+    /// Cancels the running fetch, and marks the member that served it as unresponsive. Does nothing if
+    /// `member` serves the fetch. Returns true if a fetch was cancelled.
     pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
         let source = self.learning.as_ref().map(|learning| learning.source);
         let source = source.or(self.copying.map(|(_, source, _)| source));
@@ -185,8 +190,8 @@ impl Learner {
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
-    /// Returns true if this replica proposed its newest vote itself and, according to the replies to the current round of status queries,
-    /// no majority holds that vote.
+    /// Returns true if this replica proposed its newest vote itself and, according to the replies to the
+    /// current round of status queries, no majority holds that vote.
     pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
         let own = cx.newest();
         let lacks_it = |theirs: &Newest| {
@@ -203,7 +208,8 @@ impl Learner {
         Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
     }
 
-    /// Whether a transfer of votes is running. A configuration change among the fetched records does not end the transfer.
+    /// Whether a transfer of votes is running. A configuration change among the fetched records does not end
+    /// the transfer.
     pub(super) fn is_learning(&self) -> bool {
         self.learning.is_some()
     }
@@ -229,8 +235,8 @@ impl Learner {
         );
     }
 
-    /// Evaluates the status replies, and chooses the member to fetch from. `cached` is the decree of the oldest vote in the
-    /// cache [XFER-10].
+    /// Evaluates the status replies, and chooses the member to fetch from. `cached` is the decree of the
+    /// oldest vote in the cache [XFER-10].
     pub(super) fn judge_round(
         &mut self,
         cx: &Context,
@@ -258,8 +264,9 @@ impl Learner {
         }
     }
 
-    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, the error holds the status replies
-    /// of the members that are ahead. A member is ignored for a while if it failed to serve the entries that it reported [HARD-391].
+    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, the
+    /// error holds the status replies of the members that are ahead. A member is ignored for a while if it
+    /// failed to serve the entries that it reported [HARD-391].
     fn choose_source(
         &mut self,
         cx: &Context,
@@ -279,8 +286,9 @@ impl Learner {
         let is_majority = |answers: &[MemberStatus]| {
             answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
         };
-        // The logs of any majority together hold all chosen votes. So this replica need not wait for a member that timed out in a fetch, if
-        // the other members that answered form a majority with this replica [XFER-53].
+        // The logs of any majority together hold all chosen votes. So this replica need not wait for a member
+        // that timed out in a fetch, if the other members that answered form a majority with this
+        // replica [XFER-53].
         let (mut answers, mut ignored) = split(false);
         if !is_majority(&answers) {
             (answers, ignored) = split(true);
@@ -298,8 +306,9 @@ impl Learner {
         let ahead_of = |reference: Position| {
             move |answer: &&MemberStatus| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A member whose newest vote has a higher ballot may be ahead although its log is shorter. So the length of its log
-                    // matters only if the fetch must close the gap up to the votes in this replica's cache.
+                    // A member whose newest vote has a higher ballot may be ahead although its log is
+                    // shorter. So the length of its log matters only if the fetch must close the gap up to
+                    // the votes in this replica's cache.
                     window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
@@ -333,8 +342,8 @@ impl Learner {
         Ok(RoundOutcome::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
     }
 
-    /// Chooses the newest checkpoint to copy, because the members that are ahead no longer have the log records that this replica needs.
-    /// Prefers one of those members as the source [HARD-379].
+    /// Chooses the newest checkpoint to copy, because the members that are ahead no longer have the log
+    /// records that this replica needs. Prefers one of those members as the source [HARD-379].
     fn choose_checkpoint(
         &mut self,
         cx: &Context,
@@ -360,15 +369,15 @@ impl Learner {
         let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
         candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
         if candidates.is_empty() {
-            // No member has a suitable checkpoint. Forget which members' log transfers came back empty, so that a later status round tries
-            // those members again [HARD-372].
+            // No member has a suitable checkpoint. Forget which members' log transfers came back empty, so
+            // that a later status round tries those members again [HARD-372].
             self.empty.clear();
         }
         prng.choose(&candidates).map(|answer| RoundOutcome::CopyState(answer.source()))
     }
 
-    /// Fetches the votes after the newest accepted one (LEARN in the specification) [XFER-14]. The replica remains Initializing until the
-    /// transfer ends [XFER-21].
+    /// Fetches the votes after the newest accepted one (LEARN in the specification) [XFER-14]. The replica
+    /// remains Initializing until the transfer ends [XFER-21].
     pub(super) fn learn_from(
         &mut self,
         cx: &Context,
@@ -414,8 +423,8 @@ impl Learner {
             out.report(Report::ConflictingVote(proposer));
         }
         let advanced = cx.accepted.position() != learning.started_at;
-        // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The replica then
-        // has to copy the source's checkpoint instead [XFER-54].
+        // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The
+        // replica then has to copy the source's checkpoint instead [XFER-54].
         let is_stuck = cx.settings.stores_state
             && (learning.last.is_some() || learning.reached.is_some())
             && cx.accepted.decree() < learning.checkpoint
@@ -440,8 +449,9 @@ impl Learner {
         self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
     }
 
-    /// Ends the fetch of a checkpoint that was meant to replace this replica's state. Returns false if `fetch` is not the id of that fetch.
-    /// If the fetch failed, its source is avoided for a while [HARD-378].
+    /// Ends the fetch of a checkpoint that was meant to replace this replica's state. Returns false if
+    /// `fetch` is not the id of that fetch. If the fetch failed, its source is avoided for a
+    /// while [HARD-378].
     pub(super) fn end_copy(
         &mut self,
         cx: &Context,
@@ -458,7 +468,8 @@ impl Learner {
         true
     }
 
-    /// Cancels the running fetch from another member, because the configuration that the fetch depends on has changed [XFER-21].
+    /// Cancels the running fetch from another member, because the configuration that the fetch depends on has
+    /// changed [XFER-21].
     pub(super) fn abandon_transfer(&mut self, out: &mut Emitter) {
         let learning = self.learning.take().map(|learning| learning.fetch);
         let copying = self.copying.take().map(|(fetch, ..)| fetch);
@@ -468,22 +479,23 @@ impl Learner {
     }
 }
 
-/// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no later checkpoint and a log that
-/// lacks only decree 0, the fetch starts at decree 1. That is safe, because the entry of decree 0 is always empty [HARD-397].
+/// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no
+/// later checkpoint and a log that lacks only decree 0, the fetch starts at decree 1. That is safe, because
+/// the entry of decree 0 is always empty [HARD-397].
 fn asks_from(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
     let log = &source.log;
     let newest = source.newest;
-    // With pipelining, the source's log may count as newer although it ends at this replica's last committed decree. Do not start fetching
-    // beyond the end of that log.
+    // With pipelining, the source's log may count as newer although it ends at this replica's last committed
+    // decree. Do not start fetching beyond the end of that log.
     let from = if newest.is_linked {
         window.learns_from(cx).min(newest.position.decree)
     } else {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // If the application keeps its state on disk, prefer fetching log entries to copying a checkpoint. After copying a checkpoint, a member
-    // has no usable state until it has also copied the store. If all members that accepted the checkpoint's decree took that path, only the
-    // source would have a usable state.
+    // If the application keeps its state on disk, prefer fetching log entries to copying a checkpoint. After
+    // copying a checkpoint, a member has no usable state until it has also copied the store. If all members
+    // that accepted the checkpoint's decree took that path, only the source would have a usable state.
     let may_continue =
         cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
     if (from == Decree::ZERO && lacks_only_zero) || may_continue {

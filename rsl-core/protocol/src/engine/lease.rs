@@ -1,8 +1,10 @@
-//! Read leases let a primary answer reads without asking the other members, as long as a majority has promised not to elect anybody else.
+//! Read leases let a primary answer reads without asking the other members, as long as a majority has
+//! promised not to elect anybody else.
 //!
-//! This is the only rule that relies on clocks. The primary measures a lease from just before it sent its heartbeat, and uses only 80% of
-//! the duration. So each clock may run 10% fast or slow, but no clock may stand still. After a restart, a member does not know which leases
-//! it has granted, so it waits for one full lease duration.
+//! This is the only rule that relies on clocks. The primary measures a lease from just before it sent its
+//! heartbeat, and uses only 80% of the duration. So each clock may run 10% fast or slow, but no clock may
+//! stand still. After a restart, a member does not know which leases it has granted, so it waits for one full
+//! lease duration.
 
 use std::time::Duration;
 
@@ -26,15 +28,15 @@ impl Lease {
         Lease { forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
     }
 
-    /// Returns the expiry of the lease that this replica has granted, or `None` if no lease is active. Until then, the replica must not
-    /// promise a ballot or start an election.
+    /// Returns the expiry of the lease that this replica has granted, or `None` if no lease is active. Until
+    /// then, the replica must not promise a ballot or start an election.
     pub(super) fn bound_until(&self, cx: &Context) -> Option<Instant> {
         let until = self.forgotten_until.max(self.granted_until);
         (cx.now < until && !cx.decides_alone()).then_some(until)
     }
 
-    /// Grants a lease in answer to the newest heartbeat, and returns its length. A length of zero also ends an earlier
-    /// lease.
+    /// Grants a lease in answer to the newest heartbeat, and returns its length. A length of zero also ends
+    /// an earlier lease.
     pub(super) fn grant(&mut self, cx: &Context, is_asked: bool) -> Duration {
         let length = match cx.settings.read_lease {
             Some(length) if is_asked && cx.votes => length,
@@ -44,8 +46,8 @@ impl Lease {
         length
     }
 
-    /// Ends the lease that this replica has granted to the primary. This is safe, because a primary stops using its lease once it has
-    /// committed a configuration change.
+    /// Ends the lease that this replica has granted to the primary. This is safe, because a primary stops
+    /// using its lease once it has committed a configuration change.
     pub(super) const fn configuration_changed(&mut self, cx: &Context) {
         self.granted_until = cx.now;
     }
@@ -68,8 +70,8 @@ impl Lease {
     }
 }
 
-/// Returns the time until which the primary holds leases from a majority, or `None` if that time has passed. The primary counts towards the
-/// majority with its own lease of duration `length`.
+/// Returns the time until which the primary holds leases from a majority, or `None` if that time has passed.
+/// The primary counts towards the majority with its own lease of duration `length`.
 pub(super) fn majority_lease(cx: &Context, heartbeats: &Heartbeats, length: Duration) -> Option<Instant> {
     let mut ends: Vec<Instant> = heartbeats.lease_ends(cx).collect();
     ends.push(cx.now + length);

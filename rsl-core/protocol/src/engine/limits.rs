@@ -1,42 +1,51 @@
 //! The capacities of the tables and queues in the engine and the node.
 //!
-//! Tables that are not listed here need no limit. Each of their entries belongs to a connection, a member, a term or a log file, and is
-//! removed with it. A full table never evicts or rejects an entry that a current member needs.
+//! Tables that are not listed here need no limit. Each of their entries belongs to a connection, a member, a
+//! term or a log file, and is removed with it. A full table never evicts or rejects an entry that a current
+//! member needs.
 
 use std::collections::BTreeMap;
 
-/// The capacities of a replica's tables and queues. They are not configurable: every real replica uses [`Limits::DEFAULT`], and the
-/// simulator picks smaller values. No limit affects the replicated state or a format, so the members of a set need not agree on them.
+/// The capacities of a replica's tables and queues. They are not configurable: every real replica uses
+/// [`Limits::DEFAULT`], and the simulator picks smaller values. No limit affects the replicated state or a
+/// format, so the members of a set need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// The maximum number of entries for non-members in each table. Entries for members do not count towards the limit.
+    /// The maximum number of entries for non-members in each table. Entries for members do not count towards
+    /// the limit.
     pub non_members: usize,
-    /// A primary tracks forwarded requests separately for each start of a member's process. This is the maximum number of starts that it
-    /// tracks per member in one term. If a member exceeds the limit, the primary starts a new term.
+    /// A primary tracks forwarded requests separately for each start of a member's process. This is the
+    /// maximum number of starts that it tracks per member in one term. If a member exceeds the limit, the
+    /// primary starts a new term.
     pub forwarding_runs: usize,
-    /// The maximum size in bytes of a batch of requests that is forwarded to the primary. A batch with only one request may be larger.
+    /// The maximum size in bytes of a batch of requests that is forwarded to the primary. A batch with only
+    /// one request may be larger.
     pub forwarded_bytes: usize,
-    /// How many forwarded batches may be on their way to the primary. Further requests wait, and form the next batch.
+    /// How many forwarded batches may be on their way to the primary. Further requests wait, and form the
+    /// next batch.
     pub forwarded_batches: usize,
     /// The size limit, in bytes, for batching requests into one vote [WIRE-89].
     pub batched_bytes: u64,
-    /// The maximum number of batches of reads that may wait for their read index to be committed. Further reads wait for the next batch.
+    /// The maximum number of batches of reads that may wait for their read index to be committed. Further
+    /// reads wait for the next batch.
     pub read_rounds: usize,
-    /// The maximum number of acknowledgements and promises that may await the application's approval. Beyond that, the oldest is dropped,
-    /// like a lost message.
+    /// The maximum number of acknowledgements and promises that may await the application's approval. Beyond
+    /// that, the oldest is dropped, like a lost message.
     pub unapproved_answers: usize,
-    /// The maximum number of messages that may wait for a log write. The same limit applies separately to the messages that wait for a
-    /// write of a small metadata file. Excess messages are dropped, so that a hanging disk does not fill the memory.
+    /// The maximum number of messages that may wait for a log write. The same limit applies separately to the
+    /// messages that wait for a write of a small metadata file. Excess messages are dropped, so that a
+    /// hanging disk does not fill the memory.
     pub held_messages: usize,
-    /// The maximum number of samples that record when the decrees that await execution were committed. Four samples are taken per second.
-    /// While the table is full, no sample is added, and new decrees count as committed at the time of the next sample.
+    /// The maximum number of samples that record when the decrees that await execution were committed. Four
+    /// samples are taken per second. While the table is full, no sample is added, and new decrees count as
+    /// committed at the time of the next sample.
     pub lag_samples: usize,
-    /// The number of recent decrees for which the hash of the executed requests is kept, even after their log file is deleted. For earlier
-    /// decrees, only a sample of the hashes is kept.
+    /// The number of recent decrees for which the hash of the executed requests is kept, even after their log
+    /// file is deleted. For earlier decrees, only a sample of the hashes is kept.
     pub history_hashes: usize,
-    /// The number of recent commands for which a checksum of the application's answer is kept, at 16 bytes each. If members diverge at an
-    /// older command, the report can name only a range of decrees.
+    /// The number of recent commands for which a checksum of the application's answer is kept, at 16 bytes
+    /// each. If members diverge at an older command, the report can name only a range of decrees.
     pub answer_checksums: usize,
 }
 
@@ -56,7 +65,8 @@ impl Limits {
         answer_checksums: 1 << 18,
     };
 
-    /// Makes room for `key` in `table` by evicting the non-member with the lowest `worth`. Members are never evicted.
+    /// Makes room for `key` in `table` by evicting the non-member with the lowest `worth`. Members are never
+    /// evicted.
     pub fn make_room<K: Copy + Ord, V, W: Ord>(
         &self,
         table: &mut BTreeMap<K, V>,
@@ -67,7 +77,8 @@ impl Limits {
         if is_member(key) || table.contains_key(&key) {
             return;
         }
-        // Several entries may have to go, because a configuration change can turn several members into non-members.
+        // Several entries may have to go, because a configuration change can turn several members into
+        // non-members.
         while table.len() >= self.non_members {
             let others = table.iter().filter(|(key, _)| !is_member(**key));
             let is_full = others.clone().count() >= self.non_members;

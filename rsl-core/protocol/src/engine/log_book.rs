@@ -31,8 +31,8 @@ struct Pending {
     before: AcceptorState,
 }
 
-/// Tracks the sequence numbers of log appends, and the list of log files. The engine decides the names and order of the files, and the
-/// driver writes them.
+/// Tracks the sequence numbers of log appends, and the list of log files. The engine decides the names and
+/// order of the files, and the driver writes them.
 #[derive(Debug)]
 pub(super) struct LogBook {
     /// The number of the last append.
@@ -47,9 +47,11 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The file size at which the log is rotated. It is randomized for each file [STOR-24].
     limit: u64,
-    /// The decree that names the log file which was started after damage was last found. The damage is in earlier files.
+    /// The decree that names the log file which was started after damage was last found. The damage is in
+    /// earlier files.
     renewed_from: Decree,
-    /// The oldest decree that the driver still serves. Set if the driver also serves files that were removed from `files` [XFER-54].
+    /// The oldest decree that the driver still serves. Set if the driver also serves files that were removed
+    /// from `files` [XFER-54].
     served_from: Option<Decree>,
 }
 
@@ -72,8 +74,8 @@ impl LogBook {
         self.last
     }
 
-    /// Returns the last pending append, or `None` if the whole log is durable. A message that reports the current state must wait for this
-    /// append.
+    /// Returns the last pending append, or `None` if the whole log is durable. A message that reports the
+    /// current state must wait for this append.
     pub(super) fn gate(&self) -> Option<AppendSeq> {
         (self.durable < self.last).then_some(self.last)
     }
@@ -105,8 +107,8 @@ impl LogBook {
         self.pending_len
     }
 
-    /// Returns the accepted vote and the promise as of the last durable record. Returns `None` if the whole log is durable, in which case
-    /// the current state applies.
+    /// Returns the accepted vote and the promise as of the last durable record. Returns `None` if the whole
+    /// log is durable, in which case the current state applies.
     pub(super) fn durable_acceptor_state(&self) -> Option<AcceptorState> {
         self.pending.front().map(|pending| pending.before)
     }
@@ -138,8 +140,9 @@ impl LogBook {
         self.files.back().and_then(|file| file.votes).map(|(first, _)| first)
     }
 
-    /// Returns true if a log file may be created with the decree `name` as its name. All existing files must be named after lower decrees.
-    /// If a crash has left an empty log file, that file is reused for the next record, whatever the record's decree [HARD-371].
+    /// Returns true if a log file may be created with the decree `name` as its name. All existing files must
+    /// be named after lower decrees. If a crash has left an empty log file, that file is reused for the next
+    /// record, whatever the record's decree [HARD-371].
     pub(super) fn may_start(&self, name: Decree) -> bool {
         self.files.back().is_none_or(|file| file.name < name)
     }
@@ -153,7 +156,8 @@ impl LogBook {
         }
     }
 
-    /// Registers a pending append and returns its number. `before` is the acceptor's state before this record.
+    /// Registers a pending append and returns its number. `before` is the acceptor's state before this
+    /// record.
     pub(super) fn append(&mut self, record: &Record, now: Instant, before: AcceptorState) -> AppendSeq {
         self.last = AppendSeq(self.last.0 + 1);
         let len = record.padded_len();
@@ -163,7 +167,8 @@ impl LogBook {
         file.len += len;
         if let Record::Vote(vote) = record {
             let decree = vote.decree();
-            // The lowest decree in the file can decrease, because with pipelining a vote may replace votes in earlier files.
+            // The lowest decree in the file can decrease, because with pipelining a vote may replace votes in
+            // earlier files.
             file.votes = Some(file.votes.map_or((decree, decree), |(first, _)| (first.min(decree), decree)));
         }
         self.last
@@ -180,13 +185,15 @@ impl LogBook {
         self.served_from = Some(decree);
     }
 
-    /// Drops the files that are needed only for decrees before `needed`. Returns the name of the oldest remaining file.
+    /// Drops the files that are needed only for decrees before `needed`. Returns the name of the oldest
+    /// remaining file.
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
         self.files.drain(..self.files_before(needed));
         self.current_oldest()
     }
 
-    /// Returns how many more bytes of log files must be kept to serve the log from `early` instead of from `late`.
+    /// Returns how many more bytes of log files must be kept to serve the log from `early` instead of from
+    /// `late`.
     pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
         self.files
             .iter()
@@ -196,12 +203,13 @@ impl LogBook {
             .sum()
     }
 
-    /// Returns how many of the oldest log files can be dropped. A file can be dropped if the next file starts at or before
-    /// `needed` [XFER-42]. An empty file does not count as a next file [HARD-373].
+    /// Returns how many of the oldest log files can be dropped. A file can be dropped if the next file starts
+    /// at or before `needed` [XFER-42]. An empty file does not count as a next file [HARD-373].
     fn files_before(&self, needed: Decree) -> usize {
         let starts_in_time = |next: &usize| {
             let first = self.files.iter().skip(*next).find_map(|file| file.votes).map(|(first, _)| first);
-            // A vote below the name of its file replaces an earlier one, and may not be written yet. So the name counts too.
+            // A vote below the name of its file replaces an earlier one, and may not be written yet. So the
+            // name counts too.
             self.files[*next].name <= needed && first.is_some_and(|first| first <= needed)
         };
         (1..self.files.len()).take_while(starts_in_time).count()
@@ -221,8 +229,8 @@ mod tests {
         LogFileInfo { name: Decree(name), votes, len: 0 }
     }
 
-    /// [XFER-42] [HARD-373] [HARD-372] [XFER-8]: a file is dropped when the next file starts at or below the needed decree. An empty file
-    /// replaces no file and serves nothing.
+    /// [XFER-42] [HARD-373] [HARD-372] [XFER-8]: a file is dropped when the next file starts at or below the
+    /// needed decree. An empty file replaces no file and serves nothing.
     #[test]
     fn files_are_dropped_and_counted_by_their_votes() {
         let mut book = LogBook::new(vec![file(0, Some((0, 9))), file(10, Some((10, 19))), file(20, None)], 1);
@@ -237,7 +245,8 @@ mod tests {
         assert_eq!(opened.min_decree(), Decree(8));
     }
 
-    /// The file with the first vote of a decree stays, although a later file repeats that decree [XFER-42] [V7-21].
+    /// The file with the first vote of a decree stays, although a later file repeats that
+    /// decree [XFER-42] [V7-21].
     #[test]
     fn a_replacing_vote_drops_no_file() {
         let file = |name, first, last| LogFileInfo {

@@ -1,5 +1,5 @@
-//! Tracks the configuration of the applied state, and which earlier configurations are defunct (retired). Also invites members to join the
-//! current configuration.
+//! Tracks the configuration of the applied state, and which earlier configurations are defunct (retired).
+//! Also invites members to join the current configuration.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -14,25 +14,30 @@ use super::right_to_vote::Admission;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 
-/// What this replica knows about the members, and about configurations other than the one in which it currently votes.
+/// What this replica knows about the members, and about configurations other than the one in which it
+/// currently votes.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    /// The configuration of the applied state, followed by the configurations that are committed but not yet applied. Never empty.
+    /// The configuration of the applied state, followed by the configurations that are committed but not yet
+    /// applied. Never empty.
     state_configurations: VecDeque<Configuration>,
-    /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones are refused.
+    /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones
+    /// are refused.
     defunct: u32,
-    /// The connection states from the last `Event::Links`. They are kept to initialize the peers of a later configuration.
+    /// The connection states from the last `Event::Links`. They are kept to initialize the peers of a later
+    /// configuration.
     links: Vec<PeerLink>,
-    /// The addresses of the members of all earlier configurations that this process has seen since it started.
+    /// The addresses of the members of all earlier configurations that this process has seen since it
+    /// started.
     former_members: BTreeSet<Ipv4Addr>,
-    /// Maps each replica to the configuration that it last reported as defunct (retired). Such a report takes effect only when a second
-    /// replica confirms it [HARD-307].
+    /// Maps each replica to the configuration that it last reported as defunct (retired). Such a report takes
+    /// effect only when a second replica confirms it [HARD-307].
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a status reply first showed that a member is still in a retired configuration, and the last committed decree at that time. The
-    /// next commit resets this field. A change of role does not reset it, because a replica that may not lead changes its role with every
-    /// round of status queries.
+    /// When a status reply first showed that a member is still in a retired configuration, and the last
+    /// committed decree at that time. The next commit resets this field. A change of role does not reset it,
+    /// because a replica that may not lead changes its role with every round of status queries.
     lacks_members_since: Option<(Instant, Decree)>,
 }
 
@@ -42,8 +47,8 @@ impl Membership {
         if disk.voting_configuration.number > disk.state_configuration.number {
             state_configurations.push_back(disk.voting_configuration.clone());
         }
-        // The file `defunct.txt` is only a hint. If it names this replica's own configuration, it is wrong, and the
-        // engine would refuse every message [HARD-343].
+        // The file `defunct.txt` is only a hint. If it names this replica's own configuration, it is wrong,
+        // and the engine would refuse every message [HARD-343].
         let defunct = disk.defunct.min(disk.voting_configuration.number.saturating_sub(1));
         Membership { state_configurations, defunct, invite_at: now, ..Membership::default() }
     }
@@ -63,7 +68,8 @@ impl Membership {
         reached.next().unwrap_or_else(|| self.state_configuration()).clone()
     }
 
-    /// Starts tracking the first configuration of a newly founded set as the configuration of the applied state.
+    /// Starts tracking the first configuration of a newly founded set as the configuration of the applied
+    /// state.
     pub(super) fn on_founded(&mut self, cx: &Context) {
         self.state_configurations = [cx.configuration.clone()].into();
     }
@@ -87,8 +93,8 @@ impl Membership {
         }
     }
 
-    /// Prepares for a configuration change. Remembers the current members' addresses, and schedules the invitations to join the next
-    /// configuration for immediate sending.
+    /// Prepares for a configuration change. Remembers the current members' addresses, and schedules the
+    /// invitations to join the next configuration for immediate sending.
     pub(super) fn leave_configuration(&mut self, cx: &Context) {
         self.former_members.extend(cx.peers.values().map(Peer::ip));
         self.invite_at = cx.now;
@@ -103,8 +109,8 @@ impl Membership {
         &self.links
     }
 
-    /// Marks configuration `number` as defunct (retired), as proved by a vote of the next configuration. The specification names this step
-    /// DEFUNCT [PROTO-75].
+    /// Marks configuration `number` as defunct (retired), as proved by a vote of the next configuration. The
+    /// specification names this step DEFUNCT [PROTO-75].
     pub(super) fn note_defunct(
         &mut self,
         cx: &Context,
@@ -119,8 +125,9 @@ impl Membership {
         }
     }
 
-    /// Handles a report that an earlier configuration is defunct (retired). One report is enough for the oldest configuration that is not
-    /// yet defunct. Any other configuration needs reports from two members [HARD-307].
+    /// Handles a report that an earlier configuration is defunct (retired). One report is enough for the
+    /// oldest configuration that is not yet defunct. Any other configuration needs reports from two
+    /// members [HARD-307].
     pub(super) fn count_defunct_report(&mut self, cx: &Context, out: &mut Emitter, header: &Header) {
         let number = header.configuration;
         let confirmed = number == self.defunct.saturating_add(1)
@@ -139,7 +146,8 @@ impl Membership {
         }
     }
 
-    /// Whether the message comes from the address of a member, of the current configuration or an earlier one.
+    /// Whether the message comes from the address of a member, of the current configuration or an earlier
+    /// one.
     pub(super) fn is_known_address(&self, cx: &Context, from: &Origin) -> bool {
         let ip = from.address.ip();
         cx.peers.values().any(|peer| peer.ip() == *ip)
@@ -152,8 +160,8 @@ impl Membership {
         out.answer(cx, from, Named::DefunctConfiguration(header));
     }
 
-    /// Returns true if this replica must still invite the members to join the current configuration. Invitations stop once the previous
-    /// configuration is known to be defunct (retired) [PROTO-150].
+    /// Returns true if this replica must still invite the members to join the current configuration.
+    /// Invitations stop once the previous configuration is known to be defunct (retired) [PROTO-150].
     pub(super) fn invites_members(&self, cx: &Context) -> bool {
         cx.configuration.number > self.defunct.saturating_add(1)
     }
@@ -189,12 +197,13 @@ impl Membership {
         }
     }
 
-    /// Invites a member that is still in a defunct (retired) configuration, once the status rounds have made no progress for two election
-    /// delays. Normally the member requests an invitation when it receives a vote or a Prepare. But those are sent only if there is a
-    /// majority, which may be impossible without that member [HARD-396].
+    /// Invites a member that is still in a defunct (retired) configuration, once the status rounds have made
+    /// no progress for two election delays. Normally the member requests an invitation when it receives a
+    /// vote or a Prepare. But those are sent only if there is a majority, which may be impossible without
+    /// that member [HARD-396].
     ///
-    /// A secondary also invites such a member while a long vote is in transit. The primary's invitation would be queued behind that vote,
-    /// and the checkpoint that it names would be gone by the time it arrived.
+    /// A secondary also invites such a member while a long vote is in transit. The primary's invitation would
+    /// be queued behind that vote, and the checkpoint that it names would be gone by the time it arrived.
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,
@@ -240,8 +249,9 @@ pub(super) fn on_join_request(
     }
 }
 
-/// Builds the Join message that invites the member `to` to catch up from this replica [PROTO-154]. The message includes the random id of
-/// the member's process, if this replica knew that id before the configuration changed [V7-29].
+/// Builds the Join message that invites the member `to` to catch up from this replica [PROTO-154]. The
+/// message includes the random id of the member's process, if this replica knew that id before the
+/// configuration changed [V7-29].
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);
@@ -249,8 +259,8 @@ fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, 
         .with_known_run(admission.run_of(to))
 }
 
-/// Returns the checksum of an outgoing message. Returns 0 if the message cannot be encoded, which is harmless because it is then never
-/// sent.
+/// Returns the checksum of an outgoing message. Returns 0 if the message cannot be encoded, which is harmless
+/// because it is then never sent.
 pub(super) fn checksum_of(message: &Message) -> u64 {
     message.encode().map_or(0, |bytes| message_checksum(&bytes))
 }

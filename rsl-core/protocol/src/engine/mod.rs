@@ -1,8 +1,8 @@
 //! The consensus core: one replica's multi-Paxos as a deterministic state machine.
 //!
-//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the time and the events (messages,
-//! commands, completions), and performs the effects that the call returns. One such call is a *turn*. Both drivers, the replica and the
-//! simulator, run this same code.
+//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the
+//! time and the events (messages, commands, completions), and performs the effects that the call returns. One
+//! such call is a *turn*. Both drivers, the replica and the simulator, run this same code.
 //!
 //! # Words
 //!
@@ -20,9 +20,10 @@
 //! | non-voting member | learner |
 //! | learning | catching up from another replica's log |
 //!
-//! Three things differ from textbook multi-Paxos. A primary proposes one decree at a time. There is no commit message,
-//! except to subscribers: the vote for decree d+1 tells the secondaries that decree d has passed. A Prepare names one decree, so that only a
-//! replica which is not behind a majority can win an election. Version 7 lifts the first rule; `window.rs` says how.
+//! Three things differ from textbook multi-Paxos. A primary proposes one decree at a time. There is no commit
+//! message, except to subscribers: the vote for decree d+1 tells the secondaries that decree d has passed. A
+//! Prepare names one decree, so that only a replica which is not behind a majority can win an election.
+//! Version 7 lifts the first rule; `window.rs` says how.
 //!
 //! # Roles
 //!
@@ -36,15 +37,17 @@
 //!                 Secondary
 //! ```
 //!
-//! A Primary or Preparing replica becomes Secondary when it accepts another member's ballot, and Initializing when it
-//! finds that it is behind or without a majority. A primary is Preparing for a moment when it outbids the promise of a member. A replica that a configuration removes becomes Inactive. A non-voting member is
+//! A Primary or Preparing replica becomes Secondary when it accepts another member's ballot, and Initializing
+//! when it finds that it is behind or without a majority. A primary is Preparing for a moment when it outbids
+//! the promise of a member. A replica that a configuration removes becomes Inactive. A non-voting member is
 //! never Preparing or Primary: it promises nothing, and answers votes with VoteLearned, which nobody counts.
 //!
 //! # Structure
 //!
-//! A **part** keeps its fields private. Its methods name what they borrow, and return decisions. Every part reads the `Context`
-//! (role, accepted vote, promise, members, log, time) and adds effects through the `Emitter`. Only the **procedures**, which are
-//! the methods of [`Engine`], change the context. A new rule belongs in the part whose state it needs.
+//! A **part** keeps its fields private. Its methods name what they borrow, and return decisions. Every part
+//! reads the `Context` (role, accepted vote, promise, members, log, time) and adds effects through the
+//! `Emitter`. Only the **procedures**, which are the methods of [`Engine`], change the context. A new rule
+//! belongs in the part whose state it needs.
 //!
 //! | procedures | job |
 //! |---|---|
@@ -90,8 +93,9 @@
 //!
 //! # Messages
 //!
-//! `take_event` opens each message as a [`Named`](crate::wire::Named), and the emitter packs those that leave. `wire/named.rs`
-//! says how to add one. `migration/legacy-model/conversations/` shows them in whole exchanges.
+//! `take_event` opens each message as a [`Named`](crate::wire::Named), and the emitter packs those that
+//! leave. `wire/named.rs` says how to add one. `migration/legacy-model/conversations/` shows them in whole
+//! exchanges.
 //!
 //! | message | handler | file |
 //! |---|---|---|
@@ -116,17 +120,19 @@
 //!
 //! [`Engine::handle`] runs these steps in this order [PROTO-53]:
 //!
-//! 1. `take_event`: votes enter the vote cache, commands and most other messages wait, and the rest takes effect.
+//! 1. `take_event`: votes enter the vote cache, commands and most other messages wait, and the rest takes
+//!    effect.
 //! 2. `on_traffic`: long messages that move postpone the timers.
 //! 3. `enter_configuration`: an inactive replica that is a member starts.
 //! 4. `on_command`: commands of the application.
 //! 5. `on_cached_votes`: the acceptor handles the votes.
 //! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
 //! 7. `review_admission`: a replica whose directory may have lost data finds out whether it may vote.
-//! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next
-//!    vote unless it is stalled; a former primary tells the application.
+//! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary,
+//!    which proposes its next vote unless it is stalled; a former primary tells the application.
 //! 9. `run_timers`: the timers of the role.
-//! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to those that catch up.
+//! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to
+//!     those that catch up.
 //! 11. `request_save`: a checkpoint that is due.
 //! 12. `ReadIndex::run`, `Subscription::run`, `run_heartbeats`: read index queries and heartbeats.
 //! 13. `Snapshot::check`: the invariants.
@@ -135,23 +141,25 @@
 //!
 //! # What waits for the log
 //!
-//! Every answer about accepted votes and promises waits until all records before it are durable (`Emitter::send`). Votes
-//! and Prepares leave at once, while the replica logs its own copy; the replica counts itself towards the majority only
-//! when that copy is durable. A checkpoint waits until the vote after its state is durable. While too many bytes wait for
-//! the disk, the replica neither accepts nor proposes votes (`has_log_backlog`).
+//! Every answer about accepted votes and promises waits until all records before it are durable
+//! (`Emitter::send`). Votes and Prepares leave at once, while the replica logs its own copy; the replica
+//! counts itself towards the majority only when that copy is durable. A checkpoint waits until the vote after
+//! its state is durable. While too many bytes wait for the disk, the replica neither accepts nor proposes
+//! votes (`has_log_backlog`).
 //!
 //! # What waits for the application
 //!
 //! A candidate sends its Prepare after the application has executed all passed decrees and has answered
-//! [`Question::CanBecomePrimary`]. VoteAccepted and PrepareAccepted wait for the answer to [`Question::AcceptMessage`],
-//! unless a setting replaces the question by a flag. Votes, timers and all other messages continue meanwhile.
+//! [`Question::CanBecomePrimary`]. VoteAccepted and PrepareAccepted wait for the answer to
+//! [`Question::AcceptMessage`], unless a setting replaces the question by a flag. Votes, timers and all other
+//! messages continue meanwhile.
 //!
 //! # The contract of effects
 //!
-//! The driver performs the effects in order, and all effects of a turn before the events of the next one. It appends the
-//! log records in order and reports them with [`Event::Appended`] once they are on stable storage. It sends a message with
-//! `after` only when that append is durable. It stops the replica when a write fails. The head of `effect.rs` has the
-//! complete list.
+//! The driver performs the effects in order, and all effects of a turn before the events of the next one. It
+//! appends the log records in order and reports them with [`Event::Appended`] once they are on stable
+//! storage. It sends a message with `after` only when that append is durable. It stops the replica when a
+//! write fails. The head of `effect.rs` has the complete list.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -25,7 +25,8 @@ impl Outbox {
         Outbox { limits, ..Outbox::default() }
     }
 
-    /// Buffers a message until the append `after` is durable. Returns the message instead if it can be sent at once.
+    /// Buffers a message until the append `after` is durable. Returns the message instead if it can be sent
+    /// at once.
     pub fn submit(
         &mut self,
         to: Destination,
@@ -44,7 +45,8 @@ impl Outbox {
         }
     }
 
-    /// Records that all appends up to `through` are durable. Returns the messages that may now be sent, in the order of submission.
+    /// Records that all appends up to `through` are durable. Returns the messages that may now be sent, in
+    /// the order of submission.
     pub fn appended(&mut self, through: AppendSeq) -> Vec<(Destination, Message)> {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;

@@ -1,24 +1,28 @@
-//! Lets a primary track how many decrees each member has applied. This matters because a successor must apply all committed decrees before
-//! it leads.
+//! Lets a primary track how many decrees each member has applied. This matters because a successor must apply
+//! all committed decrees before it leads.
 //!
-//! If the primary's own application hangs or falls behind, the primary hands over to a member that has applied more.
+//! If the primary's own application hangs or falls behind, the primary hands over to a member that has
+//! applied more.
 //!
-//! If every secondary is more than an election delay behind, the primary throttles writes. It proposes one vote for every two decrees that
-//! the most advanced secondary applies. Once that secondary has nearly caught up, the limit rises to two votes per applied decree. The
-//! limit is removed when it no longer delays any request.
+//! If every secondary is more than an election delay behind, the primary throttles writes. It proposes one
+//! vote for every two decrees that the most advanced secondary applies. Once that secondary has nearly caught
+//! up, the limit rises to two votes per applied decree. The limit is removed when it no longer delays any
+//! request.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::context::Context;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// While writes are throttled, each proposed vote costs the primary `VOTE` credits. The primary earns credits for each decree that the
-/// pace-setting secondary executes: `FAR` if that secondary is far behind, and `NEAR` if it is close.
+/// While writes are throttled, each proposed vote costs the primary `VOTE` credits. The primary earns credits
+/// for each decree that the pace-setting secondary executes: `FAR` if that secondary is far behind, and
+/// `NEAR` if it is close.
 const VOTE: u64 = 2;
 const FAR: u64 = 1;
 const NEAR: u64 = 4;
 
-/// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary credit for further proposals.
+/// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary
+/// credit for further proposals.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Brake {
     member: MemberId,
@@ -62,10 +66,11 @@ pub(super) struct Pace {
     was_busy: bool,
     /// The execution progress of each voting member that has reported its last executed decree.
     members: BTreeMap<MemberId, Execution>,
-    /// Samples of the primary's last applied decree, one per heartbeat. The samples of the last election delay are kept, plus one older
-    /// sample.
+    /// Samples of the primary's last applied decree, one per heartbeat. The samples of the last election
+    /// delay are kept, plus one older sample.
     marks: VecDeque<(Instant, Decree)>,
-    /// Samples of the last committed decree, one per heartbeat. The samples of the last majority timeout are kept, plus one older sample.
+    /// Samples of the last committed decree, one per heartbeat. The samples of the last majority timeout are
+    /// kept, plus one older sample.
     backlog: VecDeque<(Instant, Decree)>,
     /// The member that was last asked to take over because this primary applies decrees too slowly.
     asked: Option<MemberId>,
@@ -74,8 +79,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed to be ahead if it still
-    /// acknowledges votes but has stopped reporting its progress in this term.
+    /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed
+    /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term.
     pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
@@ -94,16 +99,18 @@ impl Pace {
             && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
     }
 
-    /// Returns true if `member` has applied nearly as many decrees as this primary, according to its last report.
+    /// Returns true if `member` has applied nearly as many decrees as this primary, according to its last
+    /// report.
     pub(super) fn is_near(&self, member: MemberId) -> bool {
         self.members
             .get(&member)
             .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
     }
 
-    /// Returns a member that should take over because this primary applies decrees too slowly. That is the case if committed decrees have
-    /// stayed unapplied here for `majority_timeout`, and the member has applied them. Members are tried round-robin, because a member's
-    /// application may decline to lead [V7-57]. Called at each heartbeat.
+    /// Returns a member that should take over because this primary applies decrees too slowly. That is the
+    /// case if committed decrees have stayed unapplied here for `majority_timeout`, and the member has
+    /// applied them. Members are tried round-robin, because a member's application may decline to
+    /// lead [V7-57]. Called at each heartbeat.
     pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
         self.backlog.push_back((cx.now, cx.passed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
@@ -111,7 +118,8 @@ impl Pace {
             self.backlog.pop_front();
         }
         self.backlog.front().filter(|mark| is_old(mark) && mark.1 > cx.executed)?;
-        // The successor must be well ahead. A member that is nearly as slow as this primary would hand the leadership back.
+        // The successor must be well ahead. A member that is nearly as slow as this primary would hand the
+        // leadership back.
         let (_, recent) =
             self.backlog.iter().rfind(|(at, _)| cx.now.since(*at) >= cx.majority_timeout() / 2)?;
         let able =
@@ -137,8 +145,9 @@ impl Pace {
         }
     }
 
-    /// Decides at each heartbeat whether to throttle writes. There is no throttling if a member's progress is unknown, because that member
-    /// may be nearly up to date. A member whose execution hangs is ignored, because waiting for it would stop the set.
+    /// Decides at each heartbeat whether to throttle writes. There is no throttling if a member's progress is
+    /// unknown, because that member may be nearly up to date. A member whose execution hangs is ignored,
+    /// because waiting for it would stop the set.
     pub(super) fn review(&mut self, cx: &Context) {
         self.marks.push_back((cx.now, cx.executed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
@@ -163,7 +172,8 @@ impl Pace {
         let was_holding = self.holds_requests();
         self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
-            // Keep throttling while requests are still held back. Releasing them all at once would put the lagging member far behind again.
+            // Keep throttling while requests are still held back. Releasing them all at once would put the
+            // lagging member far behind again.
             (!is_near || was_holding).then(|| {
                 RareBranch::Throttled.reached();
                 Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }
@@ -184,7 +194,8 @@ impl Pace {
         self.brake.is_some_and(Brake::holds_requests)
     }
 
-    /// While writes are throttled, charges the cost of proposing one queued vote against the primary's credit.
+    /// While writes are throttled, charges the cost of proposing one queued vote against the primary's
+    /// credit.
     pub(super) const fn spend(&mut self) {
         if let Some(brake) = &mut self.brake {
             brake.spend();

@@ -1,4 +1,5 @@
-//! Determines whether this replica participates in its set, and whether a majority of a proposed configuration would participate.
+//! Determines whether this replica participates in its set, and whether a majority of a proposed
+//! configuration would participate.
 
 use std::fmt;
 
@@ -90,8 +91,8 @@ impl fmt::Display for Unready {
     }
 }
 
-/// A member of a proposed set, and its answer to [`question_for_newcomers`](super::Engine::question_for_newcomers).
-/// `None` means that it has not answered.
+/// A member of a proposed set, and its answer to
+/// [`question_for_newcomers`](super::Engine::question_for_newcomers). `None` means that it has not answered.
 pub type Probe = (MemberId, Option<(StatusResponse, Option<Announcement>)>);
 
 /// Why a member of a proposed configuration would not be able to vote.
@@ -110,7 +111,8 @@ pub enum Absence {
     NotFollowing,
     /// The member is new, and the primary has no checkpoint from which it could start.
     NoCheckpoint,
-    /// The member is a voter with a new address, and the replica at that address uses a different data directory than the member did.
+    /// The member is a voter with a new address, and the replica at that address uses a different data
+    /// directory than the member did.
     OtherDirectory,
     /// The member has a new address, and another process still answers at the old address.
     Twice,
@@ -154,7 +156,8 @@ pub(super) fn absence(
         return Some(Absence::OtherMember(answer.header.member));
     }
     let known = cx.configuration.members.get(node.id);
-    // Allow a port mismatch if the member already has this port in the current configuration, because the application may remap ports.
+    // Allow a port mismatch if the member already has this port in the current configuration, because the
+    // application may remap ports.
     let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
     if let Some(port) =
         announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)
@@ -163,9 +166,9 @@ pub(super) fn absence(
     }
     let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
     if known.is_some() {
-        // A member that has the newest vote counts as following this primary, because its first acknowledgement may still be in flight.
-        // This does not apply if the application keeps its state on disk, because a member then receives votes before it has a copy of the
-        // state.
+        // A member that has the newest vote counts as following this primary, because its first
+        // acknowledgement may still be in flight. This does not apply if the application keeps its state on
+        // disk, because a member then receives votes before it has a copy of the state.
         let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
         let has_vote = works && is_level && !cx.settings.stores_state;
         return (!follows && !has_vote).then_some(Absence::NotFollowing);

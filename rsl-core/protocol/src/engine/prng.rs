@@ -53,8 +53,8 @@ impl Prng {
 mod tests {
     use super::*;
 
-    /// [PROTO-177]: election delay 10 s +- 10 % bounded by 1 s lies in 9..=11 s; logs 100 MiB +- 20 % in 80..=120 MiB;
-    /// both ends are reachable and 0 % changes nothing.
+    /// [PROTO-177]: election delay 10 s +- 10 % bounded by 1 s lies in 9..=11 s; logs 100 MiB +- 20 % in
+    /// 80..=120 MiB; both ends are reachable and 0 % changes nothing.
     #[test]
     fn randomized_values_stay_in_their_band() {
         let mut prng = Prng::new(1);

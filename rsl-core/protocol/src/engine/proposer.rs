@@ -1,5 +1,5 @@
-//! The proposer, which tracks a primary's queued votes, its votes in flight and their acknowledgements. It also tracks the application's
-//! calls that wait for those votes.
+//! The proposer, which tracks a primary's queued votes, its votes in flight and their acknowledgements. It
+//! also tracks the application's calls that wait for those votes.
 
 mod forwarded;
 mod queue;
@@ -52,14 +52,16 @@ pub(super) struct Outstanding {
 /// The state of a primary: its queue, its votes in flight and their acknowledgements.
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
-    /// The application knows that this replica is the primary. This flag lags behind `role`: it is set when the first vote of a new primary
-    /// is chosen, and cleared after the role is lost [PROTO-128].
+    /// The application knows that this replica is the primary. This flag lags behind `role`: it is set when
+    /// the first vote of a new primary is chosen, and cleared after the role is lost [PROTO-128].
     is_primary: bool,
-    /// The highest decree in flight that each member has acknowledged. With pipelining, an acknowledgement also covers all earlier decrees.
+    /// The highest decree in flight that each member has acknowledged. With pipelining, an acknowledgement
+    /// also covers all earlier decrees.
     acks: BTreeMap<MemberId, Decree>,
     /// When the primary checks whether to resend its outstanding vote.
     resend_at: Option<Instant>,
-    /// The proposed votes that have no majority yet, oldest first. By the rules of versions 1 to 6 there is one at most.
+    /// The proposed votes that have no majority yet, oldest first. By the rules of versions 1 to 6 there is
+    /// one at most.
     outstanding: VecDeque<Outstanding>,
     /// The votes that this primary has not proposed yet.
     queue: Queue,
@@ -72,20 +74,21 @@ pub(super) struct Proposer {
     cookie: PrimaryCookie,
     /// A request with `last_decree` was queued: this primary takes no further request [PROTO-99].
     draining: bool,
-    /// This primary makes no progress. It proposes nothing and sends no heartbeats, so that the others may elect a
-    /// successor.
+    /// This primary makes no progress. It proposes nothing and sends no heartbeats, so that the others may
+    /// elect a successor.
     is_stalled: bool,
-    /// The time at which the primary started to wait for the set's identity. While this is set, no queued vote is proposed [V7-26].
+    /// The time at which the primary started to wait for the set's identity. While this is set, no queued
+    /// vote is proposed [V7-26].
     awaits_identity: Option<Instant>,
     /// The average size of the recent votes that contained requests.
     usual_len: u64,
-    /// Whether writes are being throttled. If so, a batch may not grow beyond `usual_len`, because larger batches would defeat the
-    /// throttling.
+    /// Whether writes are being throttled. If so, a batch may not grow beyond `usual_len`, because larger
+    /// batches would defeat the throttling.
     is_slowed: bool,
     /// The decree that follows the first vote of this term.
     fence: Decree,
-    /// True while execution is paused after this replica has won an election. The application may not start to execute another decree until
-    /// the term's first vote is committed [PROTO-129].
+    /// True while execution is paused after this replica has won an election. The application may not start
+    /// to execute another decree until the term's first vote is committed [PROTO-129].
     execution_held: bool,
     /// When this primary proposed its last vote.
     proposed_at: Instant,
@@ -106,8 +109,9 @@ impl Proposer {
         self.relinquishing
     }
 
-    /// Returns true for a short time after this primary has proposed the vote with which it steps down. Meanwhile it answers no status
-    /// queries. The time is limited because another member may have to catch up from this primary before that vote can be committed.
+    /// Returns true for a short time after this primary has proposed the vote with which it steps down.
+    /// Meanwhile it answers no status queries. The time is limited because another member may have to catch
+    /// up from this primary before that vote can be committed.
     pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
@@ -120,8 +124,8 @@ impl Proposer {
         self.is_stalled
     }
 
-    /// Returns true if this primary should still signal that it is alive. A primary that takes no more requests or makes no progress stays
-    /// silent, so that the other members elect a successor.
+    /// Returns true if this primary should still signal that it is alive. A primary that takes no more
+    /// requests or makes no progress stays silent, so that the other members elect a successor.
     pub(super) const fn holds_office(&self) -> bool {
         !self.draining && !self.is_stalled
     }
@@ -142,9 +146,10 @@ impl Proposer {
         self.is_slowed = yes;
     }
 
-    /// Returns the time since which this primary has been waiting without progress. While it waits for a vote in flight, any commit or the
-    /// ongoing transmission of a large message counts as progress. The primary also counts as waiting while queued requests need the set's
-    /// identity to be persisted, because a hung disk never completes that write.
+    /// Returns the time since which this primary has been waiting without progress. While it waits for a vote
+    /// in flight, any commit or the ongoing transmission of a large message counts as progress. The primary
+    /// also counts as waiting while queued requests need the set's identity to be persisted, because a hung
+    /// disk never completes that write.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity =
             if self.has_queued_votes() && !cx.decides_alone() { self.awaits_identity } else { None };
@@ -156,8 +161,9 @@ impl Proposer {
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
-    /// Returns the last time at which the transmission of a large message made progress. It considers only voting members that have not
-    /// acknowledged the oldest vote in flight, because traffic with other members may be just forwarded requests.
+    /// Returns the last time at which the transmission of a large message made progress. It considers only
+    /// voting members that have not acknowledged the oldest vote in flight, because traffic with other
+    /// members may be just forwarded requests.
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
@@ -186,7 +192,8 @@ impl Proposer {
         self.resend_at
     }
 
-    /// Returns true if this replica is primary, has notified the application of that, and is not stepping down.
+    /// Returns true if this replica is primary, has notified the application of that, and is not stepping
+    /// down.
     pub(super) fn leads(&self, cx: &Context) -> bool {
         cx.role == Role::Primary && self.is_primary && !self.relinquishing
     }
@@ -196,14 +203,15 @@ impl Proposer {
         cx.role == Role::Primary && self.chosen_at.is_some()
     }
 
-    /// Returns this term's fence: the highest decree at which an earlier primary's proposal can still be committed. The fence is known once
-    /// a majority has accepted this primary's first vote. From then on, no proposal of an earlier primary can be committed more than one
-    /// decree after that first vote.
+    /// Returns this term's fence: the highest decree at which an earlier primary's proposal can still be
+    /// committed. The fence is known once a majority has accepted this primary's first vote. From then on, no
+    /// proposal of an earlier primary can be committed more than one decree after that first vote.
     pub(super) fn fence(&self, cx: &Context) -> Option<Decree> {
         self.is_established(cx).then_some(self.fence)
     }
 
-    /// Returns the time of the last proposal if this primary is idle, which means that it accepts requests and has no vote in flight.
+    /// Returns the time of the last proposal if this primary is idle, which means that it accepts requests
+    /// and has no vote in flight.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         (self.refusal().is_none() && self.outstanding.is_empty() && !self.is_stalled)
             .then_some(self.proposed_at)
@@ -233,12 +241,12 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // Stop proposing if nothing has been committed within `majority_timeout`. Transmitting a large vote counts as progress, so further
-        // proposals could hide that the primary is stalled.
+        // Stop proposing if nothing has been committed within `majority_timeout`. Transmitting a large vote
+        // counts as progress, so further proposals could hide that the primary is stalled.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
-        // No other vote may be in flight together with the first vote of a term, because the application learns that this replica is
-        // primary only when that first vote is chosen.
+        // No other vote may be in flight together with the first vote of a term, because the application
+        // learns that this replica is primary only when that first vote is chosen.
         self.chosen_at.is_some()
             && !self.is_stalled
             && !is_stuck
@@ -266,7 +274,8 @@ impl Proposer {
         }
     }
 
-    /// Resets the proposer after this replica has won an election. Pauses execution until the term's first vote is committed [PROTO-129].
+    /// Resets the proposer after this replica has won an election. Pauses execution until the term's first
+    /// vote is committed [PROTO-129].
     pub(super) fn begin_term(&mut self, cx: &Context, out: &mut Emitter) {
         self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
@@ -317,8 +326,8 @@ impl Proposer {
         self.queue.push_change(members, token);
     }
 
-    /// Queues a vote with which this primary steps down [PROTO-113]. Does nothing if no other member can take over [HARD-564], or if the
-    /// protocol version is below 5 [PROTO-46].
+    /// Queues a vote with which this primary steps down [PROTO-113]. Does nothing if no other member can take
+    /// over [HARD-564], or if the protocol version is below 5 [PROTO-46].
     pub(super) fn on_relinquish(&mut self, cx: &Context, out: &mut Emitter) {
         if !(cx.role == Role::Primary || self.is_primary) || !cx.version.has_relinquish() {
             return;
@@ -329,8 +338,9 @@ impl Proposer {
         self.queue.push_relinquish();
     }
 
-    /// Builds a vote that proposes the value of `freshest` again, under this replica's ballot [PROTO-21]. If `freshest` is an empty vote
-    /// that nobody has proposed, the result has the current protocol version [HARD-314].
+    /// Builds a vote that proposes the value of `freshest` again, under this replica's ballot [PROTO-21]. If
+    /// `freshest` is an empty vote that nobody has proposed, the result has the current protocol
+    /// version [HARD-314].
     pub(super) fn reproposal(
         &self,
         cx: &Context,
@@ -347,8 +357,8 @@ impl Proposer {
         freshest.repropose(Header { payload: cx.passed.0, ..header }, cookie)
     }
 
-    /// Builds the next vote from the head of the queue, or an empty vote if `takes_queued` is false. Returns the vote, its request tokens
-    /// and its forwarded batches.
+    /// Builds the next vote from the head of the queue, or an empty vote if `takes_queued` is false. Returns
+    /// the vote, its request tokens and its forwarded batches.
     pub(super) fn next_vote(
         &mut self,
         cx: &Context,
@@ -403,7 +413,8 @@ impl Proposer {
         self.outstanding.push_back(Outstanding { vote, proposal, seq, proposed_at: cx.now, total });
     }
 
-    /// Counts the acknowledgement of a voting member. Returns false if it names no vote in flight [PROTO-103].
+    /// Counts the acknowledgement of a voting member. Returns false if it names no vote in
+    /// flight [PROTO-103].
     pub(super) fn count_acknowledgement(&mut self, header: &Header) -> bool {
         let position = header.position();
         let is_in_flight = self.outstanding.iter().any(|outstanding| outstanding.vote.position() == position);
@@ -414,8 +425,8 @@ impl Proposer {
         is_in_flight
     }
 
-    /// Whether the oldest vote in flight still lacks acknowledgements from other members. If so, completing the local log write cannot
-    /// commit the vote.
+    /// Whether the oldest vote in flight still lacks acknowledgements from other members. If so, completing
+    /// the local log write cannot commit the vote.
     pub(super) fn awaits_acknowledgements(&self, cx: &Context) -> bool {
         let oldest = self.outstanding.front();
         oldest.is_some_and(|oldest| self.acknowledgements_of(oldest.vote.decree()) < cx.others_needed())
@@ -425,8 +436,8 @@ impl Proposer {
         self.acks.values().filter(|acknowledged| **acknowledged >= decree).count()
     }
 
-    /// Removes and returns the oldest vote in flight if a majority has accepted it. While a checkpoint is due, the vote must also be
-    /// durable in the local log.
+    /// Removes and returns the oldest vote in flight if a majority has accepted it. While a checkpoint is
+    /// due, the vote must also be durable in the local log.
     pub(super) fn take_chosen(
         &mut self,
         cx: &Context,
@@ -459,8 +470,8 @@ impl Proposer {
         self.acks.get(&member).is_none_or(|decree| *decree < newest.decree()).then_some(newest)
     }
 
-    /// Resends the newest outstanding vote. A member that lacks the earlier votes fetches them [PROTO-106]. Steps down
-    /// if the oldest vote has waited too long [PROTO-109].
+    /// Resends the newest outstanding vote. A member that lacks the earlier votes fetches them [PROTO-106].
+    /// Steps down if the oldest vote has waited too long [PROTO-109].
     pub(super) fn run_resend_timer(&mut self, cx: &Context, out: &mut Emitter, claims: &Claims) -> Tenure {
         if !is_due(self.resend_at, cx.now) {
             return Tenure::Continues;
@@ -482,8 +493,9 @@ impl Proposer {
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
         if cx.settings.fast_failover && newest.vote.encoded().len() <= SHORT_VOTE {
-            // Resend without waiting for the retry interval. A lagging member may have dropped the vote. It does not acknowledge the votes
-            // that it fetches while catching up, so it needs to receive this vote again.
+            // Resend without waiting for the retry interval. A lagging member may have dropped the vote. It
+            // does not acknowledge the votes that it fetches while catching up, so it needs to receive this
+            // vote again.
             out.resend_to_idle(cx, &message, has_answered);
         } else {
             out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);
@@ -503,8 +515,9 @@ impl Proposer {
         }
     }
 
-    /// Aborts all waiting requests in order, then tells the application that the replica is no longer primary [PROTO-131]. The application
-    /// gets that notification after it has executed every committed decree [HARD-328].
+    /// Aborts all waiting requests in order, then tells the application that the replica is no longer
+    /// primary [PROTO-131]. The application gets that notification after it has executed every committed
+    /// decree [HARD-328].
     pub(super) fn demote(&mut self, out: &mut Emitter) {
         self.release_execution(out);
         self.abort_proposals(out, AbortReason::NotPrimary);

@@ -13,8 +13,8 @@ use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
 impl Engine {
-    /// Updates whether this primary is stalled. Progress means that pending votes are committed and applied, or that a long message is
-    /// being transmitted. Replies from members alone do not count as progress.
+    /// Updates whether this primary is stalled. Progress means that pending votes are committed and applied,
+    /// or that a long message is being transmitted. Replies from members alone do not count as progress.
     pub(super) fn watch_progress(&mut self) {
         if self.cx.role != Role::Primary || self.cx.stopped {
             return;
@@ -42,7 +42,8 @@ impl Engine {
         self.proposer.stuck_since(&self.cx).map(|since| since + self.cx.majority_timeout())
     }
 
-    /// When a primary checks its progress again. A stalled primary polls, because the engine is not called when the execution resumes.
+    /// When a primary checks its progress again. A stalled primary polls, because the engine is not called
+    /// when the execution resumes.
     pub(super) fn progress_check_at(&self) -> Option<Instant> {
         if self.proposer.is_stalled() {
             Some(self.cx.now + self.cx.heartbeat_period())
@@ -53,8 +54,8 @@ impl Engine {
 
     /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
     pub(super) fn takes_queued(&self) -> bool {
-        // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it would not get the members'
-        // progress reports that end the throttling.
+        // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it
+        // would not get the members' progress reports that end the throttling.
         let lacks_credit =
             self.pace.holds_requests() || self.handover.brake().is_some_and(Brake::holds_requests);
         let is_braked = lacks_credit && !self.proposer.is_draining();
@@ -64,8 +65,8 @@ impl Engine {
             && !self.proposer.awaits_identity()
     }
 
-    /// On a primary, proposes the next vote if there is room for another vote in flight [PROTO-102]. On a replica that has lost leadership,
-    /// notifies the application of the loss [PROTO-127].
+    /// On a primary, proposes the next vote if there is room for another vote in flight [PROTO-102]. On a
+    /// replica that has lost leadership, notifies the application of the loss [PROTO-127].
     pub(super) fn propose_or_demote(&mut self) {
         if self.cx.stopped {
             return;
@@ -98,8 +99,8 @@ impl Engine {
         }
     }
 
-    /// Chooses the voting member that can take over soonest, and announces it as this primary's successor. The announcement is sent before
-    /// the vote with which this primary steps down [V7-57].
+    /// Chooses the voting member that can take over soonest, and announces it as this primary's successor.
+    /// The announcement is sent before the vote with which this primary steps down [V7-57].
     fn name_successor(&mut self) {
         let cx = &self.cx;
         let pace = &self.pace;
@@ -116,7 +117,8 @@ impl Engine {
         }
     }
 
-    /// Tells each member the positions of its forwarded batches within `decree`. Called before the vote is sent.
+    /// Tells each member the positions of its forwarded batches within `decree`. Called before the vote is
+    /// sent.
     fn tell_places(&mut self, decree: Decree, mut shares: Vec<Share>) {
         shares.sort_by_key(|share| share.member);
         for own in shares.chunk_by(|a, b| a.member == b.member) {
@@ -132,8 +134,9 @@ impl Engine {
         }
     }
 
-    /// Tells each member which forwarded batches this primary will never propose, so that the member can retry them with the next primary.
-    /// The log does not show whether a member's batch was proposed, because another caller may have submitted an identical request.
+    /// Tells each member which forwarded batches this primary will never propose, so that the member can
+    /// retry them with the next primary. The log does not show whether a member's batch was proposed, because
+    /// another caller may have submitted an identical request.
     fn end_forwarding(&mut self) {
         for member in self.heartbeats.subscribers().chain([self.cx.settings.member]) {
             let ended = Named::ForwardsEnded(self.cx.term_header(), self.proposer.last_proposed(member));
@@ -141,8 +144,8 @@ impl Engine {
         }
     }
 
-    /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a time, unless the set uses
-    /// pipelining [PROTO-65] [V7-11].
+    /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a
+    /// time, unless the set uses pipelining [PROTO-65] [V7-11].
     pub(super) fn propose(&mut self, vote: Vote, proposal: Proposal) {
         self.proposer.begin_proposal(&self.cx, &vote);
         self.heartbeats.proposed(self.cx.passed);
@@ -151,8 +154,8 @@ impl Engine {
             self.give_up_lease();
         }
         self.leadership.start_quorum_check(&self.cx);
-        // Send the vote in parallel with the local log write [DEC-11]. The promise for the vote's ballot has been durable since the
-        // election [PROTO-7].
+        // Send the vote in parallel with the local log write [DEC-11]. The promise for the vote's ballot has
+        // been durable since the election [PROTO-7].
         let has_peers = !self.cx.peers.is_empty();
         let is_sole_voter = self.cx.decides_alone();
         if has_peers && !is_sole_voter {
@@ -162,8 +165,9 @@ impl Engine {
             self.window.make_room(&self.cx, vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.cx.now));
-        // If this replica is the only voting member, it sends a vote only once the vote is durable locally. Otherwise a non-voting member
-        // could be ahead after a crash, and this replica would have to wait for that member [V7-46].
+        // If this replica is the only voting member, it sends a vote only once the vote is durable locally.
+        // Otherwise a non-voting member could be ahead after a crash, and this replica would have to wait for
+        // that member [V7-46].
         if has_peers && is_sole_voter {
             self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.gate());
         }
@@ -181,16 +185,18 @@ impl Engine {
         }
     }
 
-    /// Handles a `VoteLearned` message, with which a non-voting member acknowledges a vote. The message is ignored if it comes from a
-    /// voting member, which sends it only while that member has no copy of the application's state.
+    /// Handles a `VoteLearned` message, with which a non-voting member acknowledges a vote. The message is
+    /// ignored if it comes from a voting member, which sends it only while that member has no copy of the
+    /// application's state.
     pub(super) fn on_vote_learned(&mut self, header: &Header) {
         if self.cx.role == Role::Primary && !self.cx.is_voter(header.member) {
             self.cx.note_peer_vote(header.member, header.decree, header.payload);
         }
     }
 
-    /// Commits each vote in flight that a majority has stored durably. This replica counts towards the majority once its own log write is
-    /// durable [PROTO-27]. The other members can also form a majority on their own, so a slow local disk delays nobody.
+    /// Commits each vote in flight that a majority has stored durably. This replica counts towards the
+    /// majority once its own log write is durable [PROTO-27]. The other members can also form a majority on
+    /// their own, so a slow local disk delays nobody.
     pub(super) fn check_majority(&mut self) {
         while self.cx.role == Role::Primary
             && !self.cx.stopped
@@ -238,7 +244,8 @@ impl Engine {
         }
     }
 
-    /// When an idle primary has to propose an empty vote, so that the other members know that it is alive [PROTO-110] [PROTO-112].
+    /// When an idle primary has to propose an empty vote, so that the other members know that it is
+    /// alive [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
         let since = self.proposer.idle_since()?;
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
@@ -248,15 +255,17 @@ impl Engine {
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
-    /// Returns true if the primary must propose more votes to reach the fence, the highest decree at which an earlier primary's proposal
-    /// can be committed. This is needed only if a member may be waiting for the outcome of forwarded requests.
+    /// Returns true if the primary must propose more votes to reach the fence, the highest decree at which an
+    /// earlier primary's proposal can be committed. This is needed only if a member may be waiting for the
+    /// outcome of forwarded requests.
     fn lacks_fence(&self) -> bool {
         let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
-    /// Returns true if an idle primary can skip the periodic empty vote. A vote with requests must always be followed by another vote,
-    /// because when the state is restored from the log, that next vote is the only proof that the requests were committed.
+    /// Returns true if an idle primary can skip the periodic empty vote. A vote with requests must always be
+    /// followed by another vote, because when the state is restored from the log, that next vote is the only
+    /// proof that the requests were committed.
     fn needs_no_vote(&self) -> bool {
         self.cx.settings.fast_failover
             && self.proposer.is_established(&self.cx)
@@ -267,8 +276,8 @@ impl Engine {
             && self.heartbeats.all_hold_newest(&self.cx)
     }
 
-    /// Whether this primary is idle and has no peers. Such a primary sends no heartbeats, so `Heartbeats::idle_at` is
-    /// never set.
+    /// Whether this primary is idle and has no peers. Such a primary sends no heartbeats, so
+    /// `Heartbeats::idle_at` is never set.
     pub(super) fn is_idle_alone(&self) -> bool {
         self.cx.peers.is_empty() && !self.proposer.has_votes_in_flight() && self.needs_no_vote()
     }
@@ -297,7 +306,8 @@ impl Engine {
 
     fn review_pace(&mut self) {
         let was_braking = self.pace.is_braking();
-        // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat would end the slowdown.
+        // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat
+        // would end the slowdown.
         if self.heartbeats.has_subscribers() {
             self.pace.review(&self.cx)
         } else {
@@ -341,7 +351,8 @@ impl Engine {
             && !self.handover.holds_requests()
     }
 
-    /// Releases the secondaries from their leases, so that they can elect a successor. `asks_for_lease` must already be false.
+    /// Releases the secondaries from their leases, so that they can elect a successor. `asks_for_lease` must
+    /// already be false.
     pub(super) fn give_up_lease(&mut self) {
         if self.cx.settings.read_lease.is_some() {
             self.heartbeats.forget_leases();
@@ -350,7 +361,8 @@ impl Engine {
         }
     }
 
-    /// Returns the expiry of this primary's lease, or `None` if it holds no lease. Until then, no other primary can commit a vote.
+    /// Returns the expiry of this primary's lease, or `None` if it holds no lease. Until then, no other
+    /// primary can commit a vote.
     pub(super) fn lease_until(&self) -> Option<Instant> {
         let length = self.cx.settings.read_lease?;
         if !self.asks_for_lease() || !self.proposer.is_established(&self.cx) || self.cx.stopped {

@@ -1,16 +1,18 @@
-//! The read index: the decree that the state must have reached to contain every write that was answered before a read
-//! began. Finding it needs no log record.
+//! The read index: the decree that the state must have reached to contain every write that was answered
+//! before a read began. Finding it needs no log record.
 //!
-//! The replica asks all members for their newest accepted votes. Every answered write is chosen, so a majority has its vote or a later one
-//! on stable storage, and any two majorities share a member. The highest decree in the answers of a majority is therefore late enough.
-//! Legacy replicas answer the same query in every version [PROTO-48].
+//! The replica asks all members for their newest accepted votes. Every answered write is chosen, so a
+//! majority has its vote or a later one on stable storage, and any two majorities share a member. The highest
+//! decree in the answers of a majority is therefore late enough. Legacy replicas answer the same query in
+//! every version [PROTO-48].
 //!
-//! A primary knows what was chosen under its own ballot, so it uses the decree in an answer only if the member has promised a higher
-//! ballot. With a [lease](super::lease), the primary sends no query. Without votes in flight, it first queries only the members that formed
-//! the last majority. Answers from the other members would come too late to count, and would delay the next round.
+//! A primary knows what was chosen under its own ballot, so it uses the decree in an answer only if the
+//! member has promised a higher ballot. With a [lease](super::lease), the primary sends no query. Without
+//! votes in flight, it first queries only the members that formed the last majority. Answers from the other
+//! members would come too late to count, and would delay the next round.
 //!
-//! A secondary normally learns that its newest vote is chosen from the vote for the next decree. The primary's answer
-//! also says so, so that a read need not wait for that next vote.
+//! A secondary normally learns that its newest vote is chosen from the vote for the next decree. The
+//! primary's answer also says so, so that a read need not wait for that next vote.
 //!
 //! Each ReadIndexQuery has a number, so a late answer cannot count for a later round.
 
@@ -24,9 +26,11 @@ use super::proposer::Proposer;
 use crate::types::{Ballot, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, Named, StatusResponse};
 
-/// A read index query may go to only the fastest members at first. If they have not answered within this time, it is sent to all members.
+/// A read index query may go to only the fastest members at first. If they have not answered within this
+/// time, it is sent to all members.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
-/// One in this many read index queries is sent to all members, to find out whether another member now replies faster.
+/// One in this many read index queries is sent to all members, to find out whether another member now replies
+/// faster.
 const ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
@@ -45,16 +49,17 @@ struct Round {
     configuration: u32,
     /// This replica's ballot, if it was primary when it sent the query.
     led: Option<Ballot>,
-    /// This replica's contribution to the read index. A primary uses its last committed decree, other voters use their newest accepted
-    /// decree, and a non-voting member uses 0.
+    /// This replica's contribution to the read index. A primary uses its last committed decree, other voters
+    /// use their newest accepted decree, and a non-voting member uses 0.
     own: Decree,
-    /// The decree that each member has reported. It is 0 if the reply only confirms that this replica is still primary.
+    /// The decree that each member has reported. It is 0 if the reply only confirms that this replica is
+    /// still primary.
     answers: BTreeMap<MemberId, Decree>,
 }
 
 impl Round {
-    /// Returns the read index, which is the highest decree reported by a majority. If more members have replied, the majority with the
-    /// lowest decrees is used, so that one wrong reply cannot delay reads.
+    /// Returns the read index, which is the highest decree reported by a majority. If more members have
+    /// replied, the majority with the lowest decrees is used, so that one wrong reply cannot delay reads.
     fn decree(&self, others_needed: usize) -> Option<Decree> {
         let mut answers: Vec<Decree> = self.answers.values().copied().collect();
         answers.sort_unstable();
@@ -100,14 +105,15 @@ impl ReadIndex {
         self.waiting.is_some()
     }
 
-    /// Serves the waiting reads without querying other members. Under a lease, the read index is the last locally committed decree.
+    /// Serves the waiting reads without querying other members. Under a lease, the read index is the last
+    /// locally committed decree.
     pub(super) fn serve_under_lease(&mut self, cx: &Context) {
         RareBranch::LeaseRead.reached();
         self.found = self.waiting.take().map(|last| (last, cx.passed));
     }
 
-    /// Starts a query round for the waiting reads, completes the rounds whose read index is committed, and retries the rounds that have
-    /// failed.
+    /// Starts a query round for the waiting reads, completes the rounds whose read index is committed, and
+    /// retries the rounds that have failed.
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return;
@@ -123,7 +129,8 @@ impl ReadIndex {
         let configuration = cx.configuration.number;
         let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
-            // A configuration change invalidates the read index query, because the new members may have committed later decrees.
+            // A configuration change invalidates the read index query, because the new members may have
+            // committed later decrees.
             let is_valid = follows && round.configuration == configuration;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
@@ -144,7 +151,8 @@ impl ReadIndex {
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        // If the number of concurrent read rounds was at its limit and a round has finished, start the next round at once.
+        // If the number of concurrent read rounds was at its limit and a round has finished, start the next
+        // round at once.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }
@@ -175,8 +183,8 @@ impl ReadIndex {
         late.chain(self.may_ask(cx).then_some(next)).min()
     }
 
-    /// Returns true if a new read index query may be sent. A read must be waiting, a majority must have answered the previous query, and
-    /// the number of pending queries must be below its limit.
+    /// Returns true if a new read index query may be sent. A read must be waiting, a majority must have
+    /// answered the previous query, and the number of pending queries must be below its limit.
     fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
             self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
@@ -215,8 +223,9 @@ impl ReadIndex {
         }
     }
 
-    /// Returns just enough of the fastest members to form a majority with this replica, or an empty list if all members should be queried.
-    /// All are queried while votes are in flight, because a disk write may then delay any member's reply.
+    /// Returns just enough of the fastest members to form a majority with this replica, or an empty list if
+    /// all members should be queried. All are queried while votes are in flight, because a disk write may
+    /// then delay any member's reply.
     fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
         let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
         let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));
@@ -225,7 +234,8 @@ impl ReadIndex {
         if is_calm && is_enough && !self.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
     }
 
-    /// Records a reply to a read index query. The reply is ignored if its sender may have lost data, because such a member does not vote.
+    /// Records a reply to a read index query. The reply is ignored if its sender may have lost data, because
+    /// such a member does not vote.
     pub(super) fn on_response(&mut self, cx: &Context, number: u64, response: &StatusResponse) {
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
         if knows_votes.contains(&response.state)
@@ -240,7 +250,8 @@ impl ReadIndex {
     }
 }
 
-/// Returns true if this replica is a running primary or secondary. In any other role the replica may have lost data, so reads must wait.
+/// Returns true if this replica is a running primary or secondary. In any other role the replica may have
+/// lost data, so reads must wait.
 fn follows_votes(cx: &Context) -> bool {
     !cx.stopped && matches!(cx.role, Role::Primary | Role::Secondary)
 }

@@ -41,8 +41,8 @@ macro_rules! subscriber_message {
 }
 
 impl Engine {
-    /// Immediately handles queries and all other messages that do not need the log. Puts votes into the vote cache, and the remaining
-    /// messages into `deferred` [PROTO-48].
+    /// Immediately handles queries and all other messages that do not need the log. Puts votes into the vote
+    /// cache, and the remaining messages into `deferred` [PROTO-48].
     #[inline]
     pub(super) fn receive(&mut self, from: Origin, message: Named, deferred: &mut Vec<(Origin, Named)>) {
         if from.direction != Direction::Outbound {
@@ -57,7 +57,8 @@ impl Engine {
             }
         }
         self.admission.note_caller(&self.cx, &from, message.header());
-        // A plain status does not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
+        // A plain status does not count: a member that has stopped for a difference sends that too, and lets
+        // nobody copy from it.
         if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
             self.admission.note_later_configuration(&self.cx, message.header());
         }
@@ -89,8 +90,8 @@ impl Engine {
             }
             Named::Vote(vote) => self.cache_vote(from, vote),
             message => {
-                // Reserve only two slots, because most calls handle a single message. The default capacity of four is too large for the
-                // allocator's fast path.
+                // Reserve only two slots, because most calls handle a single message. The default capacity of
+                // four is too large for the allocator's fast path.
                 if deferred.is_empty() {
                     deferred.reserve_exact(2);
                 }
@@ -168,7 +169,8 @@ impl Engine {
                 self.admission.note_inquiry_answer(&self.cx, &mut self.out, &response);
             }
             Named::ReconfigurationDecision(header) => self.on_decision(&header, true),
-            // These message types were already handled by `receive` or `on_message`, or are invalid on a packet connection.
+            // These message types were already handled by `receive` or `on_message`, or are invalid on a
+            // packet connection.
             Named::Vote(_)
             | Named::StatusQuery(_)
             | Named::FetchVotes(_)
@@ -197,8 +199,8 @@ impl Engine {
             return;
         }
         let sender = vote.header().member;
-        // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its sender is not a voting
-        // member [PROTO-7].
+        // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its
+        // sender is not a voting member [PROTO-7].
         if vote.ballot() == Ballot::EMPTY
             || vote.ballot().member == self.cx.settings.member
             || !self.cx.is_voter(sender)
@@ -211,8 +213,8 @@ impl Engine {
             return;
         }
         self.leadership.heard_vote(&self.cx, vote.ballot());
-        // Limit the size of the vote cache only if votes cannot be processed right away. If they can, the acceptor empties the cache during
-        // this call of the engine.
+        // Limit the size of the vote cache only if votes cannot be processed right away. If they can, the
+        // acceptor empties the cache during this call of the engine.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache_verified(
             &self.cx,
@@ -221,9 +223,10 @@ impl Engine {
         );
     }
 
-    /// Returns true if the message may be passed to its handler [PROTO-56]. `sets_ballot` is true if the message asks this replica to
-    /// promise a ballot or to accept a vote. Its ballot must then be plausible. A message that only reports a log position may have any
-    /// ballot, because a replica that has just started knows no ballot to compare with [HARD-306].
+    /// Returns true if the message may be passed to its handler [PROTO-56]. `sets_ballot` is true if the
+    /// message asks this replica to promise a ballot or to accept a vote. Its ballot must then be plausible.
+    /// A message that only reports a log position may have any ballot, because a replica that has just
+    /// started knows no ballot to compare with [HARD-306].
     fn verify(&mut self, from: &Origin, header: &Header, sets_ballot: bool) -> bool {
         if header.configuration <= self.membership.defunct() {
             self.membership.answer_defunct(&self.cx, &mut self.out, from);
@@ -251,7 +254,8 @@ impl Engine {
         self.acceptor.check_ballot(&self.cx, &mut self.out, header, sets_ballot)
     }
 
-    /// Whether this replica may answer `query`. It answers in every role, except as a primary that is about to step down [PROTO-48].
+    /// Whether this replica may answer `query`. It answers in every role, except as a primary that is about
+    /// to step down [PROTO-48].
     fn may_answer(&mut self, query: &Header) -> bool {
         if self.proposer.leaves_soon(&self.cx) {
             return false;
@@ -263,8 +267,8 @@ impl Engine {
         can_encode
     }
 
-    /// Answers a status query at once. The answer reports only the state that is already durable, so a slow disk does not delay
-    /// it [PROTO-48].
+    /// Answers a status query at once. The answer reports only the state that is already durable, so a slow
+    /// disk does not delay it [PROTO-48].
     fn on_status_query(&mut self, from: &Origin, query: &Header) {
         if self.may_answer(query) {
             let status = self.describe(&self.cx.durable_acceptor_state(), query);
@@ -288,9 +292,10 @@ impl Engine {
         }
     }
 
-    /// Replies to an inquiry about this replica's newest vote and promise. The reply also covers votes that are still being written to the
-    /// log, because the asking member may have acknowledged them before losing its disk. So the reply is sent only once those writes are
-    /// durable. On the learn port, the reply covers only the durable state and is sent at once.
+    /// Replies to an inquiry about this replica's newest vote and promise. The reply also covers votes that
+    /// are still being written to the log, because the asking member may have acknowledged them before losing
+    /// its disk. So the reply is sent only once those writes are durable. On the learn port, the reply covers
+    /// only the durable state and is sent at once.
     fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
         if !self.may_answer(query) {
             return;
@@ -324,8 +329,9 @@ impl Engine {
             configuration: state.configuration,
             ..self.cx.own_header(newest.ballot)
         };
-        // Omit the extra ballot of a pipelined vote if the vote belongs to an earlier configuration. The header encodes the ballot's owner
-        // as an index into the current member list, which may no longer contain that member.
+        // Omit the extra ballot of a pipelined vote if the vote belongs to an earlier configuration. The
+        // header encodes the ballot's owner as an index into the current member list, which may no longer
+        // contain that member.
         let is_current = state.configuration == self.cx.configuration.number;
         StatusResponse {
             header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
@@ -342,8 +348,8 @@ impl Engine {
         }
     }
 
-    /// Handles a header-only message about leadership, such as `TakeOver`. The message is ignored unless it carries the ballot that this
-    /// replica has promised.
+    /// Handles a header-only message about leadership, such as `TakeOver`. The message is ignored unless it
+    /// carries the ballot that this replica has promised.
     fn on_signal(&mut self, from: &Origin, signal: &Named) {
         let header = signal.header();
         let is_current =
@@ -370,7 +376,8 @@ impl Engine {
         }
     }
 
-    /// Handles a message between a primary and a secondary that subscribes to its heartbeats. Messages from other terms are ignored.
+    /// Handles a message between a primary and a secondary that subscribes to its heartbeats. Messages from
+    /// other terms are ignored.
     fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
         let header = message.header();
         let sender = header.member;
@@ -430,8 +437,8 @@ impl Engine {
     }
 }
 
-/// Whether `message` is allowed on the connection on which it arrived. A peer sends only answers on a connection that this replica opened,
-/// and only status queries to the learn port [PROTO-35] [WIRE-10].
+/// Whether `message` is allowed on the connection on which it arrived. A peer sends only answers on a
+/// connection that this replica opened, and only status queries to the learn port [PROTO-35] [WIRE-10].
 const fn is_acceptable(from: &Origin, message: &Named) -> bool {
     match from.direction {
         Direction::Inbound => true,

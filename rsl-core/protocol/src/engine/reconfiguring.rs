@@ -1,4 +1,5 @@
-//! Moves a replica into a new configuration: at bootstrap, after a committed membership change, or when another member invites it to join.
+//! Moves a replica into a new configuration: at bootstrap, after a committed membership change, or when
+//! another member invites it to join.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::{Header, Join, Message, Named, Vote};
 
 impl Engine {
-    /// Handles the end of the write of checkpoint 0, which holds the first list of members. Adopts `members` if the checkpoint is durable,
-    /// and otherwise discards the list.
+    /// Handles the end of the write of checkpoint 0, which holds the first list of members. Adopts `members`
+    /// if the checkpoint is durable, and otherwise discards the list.
     pub(super) fn on_members_persisted(&mut self, members: Arc<MemberSet>, written: bool) {
         let Some((configuration, first)) =
             self.bootstrap.end_persisting(&self.cx, &mut self.out, members, written)
@@ -33,8 +34,8 @@ impl Engine {
         self.out.apply(Apply::MembersPersisted);
     }
 
-    /// Handles a committed membership change: notifies the other members and switches to the new configuration. The specification calls
-    /// this step DECIDE [PROTO-71].
+    /// Handles a committed membership change: notifies the other members and switches to the new
+    /// configuration. The specification calls this step DECIDE [PROTO-71].
     pub(super) fn decide(&mut self, vote: &Vote, proposal: Proposal) {
         assert!(self.cx.log.all_durable(), "a decided vote is durable here");
         let mut header = self.cx.own_header(vote.ballot());
@@ -44,9 +45,10 @@ impl Engine {
         self.log_decision(header, proposal);
     }
 
-    /// Handles a `ReconfigurationDecision`, which says that the accepted membership change is committed [PROTO-143]. A decision with a
-    /// lower ballot than the accepted vote is valid too, because both refer to the same change [HARD-337]. `live` is true for a message,
-    /// and false for a fetched log record.
+    /// Handles a `ReconfigurationDecision`, which says that the accepted membership change is
+    /// committed [PROTO-143]. A decision with a lower ballot than the accepted vote is valid too, because
+    /// both refer to the same change [HARD-337]. `live` is true for a message, and false for a fetched log
+    /// record.
     pub(super) fn on_decision(&mut self, header: &Header, live: bool) {
         let accepted = self.cx.accepted.position();
         if header.decree != accepted.decree || header.ballot > accepted.ballot {
@@ -59,11 +61,12 @@ impl Engine {
             return;
         }
         if live {
-            // Abandon any running fetch from another member, because it depends on the old configuration [XFER-21].
+            // Abandon any running fetch from another member, because it depends on the old
+            // configuration [XFER-21].
             self.learner.abandon_transfer(&mut self.out);
         }
-        // Give the decision record (which commits the membership change) the same ballot as the preceding vote in the log. Legacy replicas
-        // require this when they read the log.
+        // Give the decision record (which commits the membership change) the same ballot as the preceding
+        // vote in the log. Legacy replicas require this when they read the log.
         let version = if header.ballot == accepted.ballot {
             header.version
         } else {
@@ -73,8 +76,8 @@ impl Engine {
         self.log_decision(record, Proposal::default());
     }
 
-    /// LOGD: logs that a membership change is committed, and switches to the new configuration. Every later message about this replica's
-    /// state waits until that log record is durable [PROTO-72].
+    /// LOGD: logs that a membership change is committed, and switches to the new configuration. Every later
+    /// message about this replica's state waits until that log record is durable [PROTO-72].
     fn log_decision(&mut self, header: Header, proposal: Proposal) {
         let vote = self.cx.accepted.clone();
         let Some(members) = vote.reconfiguration().cloned() else { return };
@@ -96,8 +99,8 @@ impl Engine {
         self.membership.leave_configuration(&self.cx);
         let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
-        // Start retaining log files for the added members now. Waiting for their first status query would be too late, because they send it
-        // only once they have a checkpoint.
+        // Start retaining log files for the added members now. Waiting for their first status query would be
+        // too late, because they send it only once they have a checkpoint.
         for member in added {
             self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO);
         }
@@ -147,9 +150,10 @@ impl Engine {
         }
     }
 
-    /// Handles a peer's report that a configuration is defunct (retired) [PROTO-155]. A report about the current configuration makes this
-    /// replica query the status of the other members. A report about an earlier configuration needs confirmation by a second member, unless
-    /// all older configurations are already defunct [HARD-307] [HARD-21].
+    /// Handles a peer's report that a configuration is defunct (retired) [PROTO-155]. A report about the
+    /// current configuration makes this replica query the status of the other members. A report about an
+    /// earlier configuration needs confirmation by a second member, unless all older configurations are
+    /// already defunct [HARD-307] [HARD-21].
     pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
         let number = header.configuration;
         if number <= self.membership.defunct()
@@ -173,9 +177,10 @@ impl Engine {
         self.membership.count_defunct_report(&self.cx, &mut self.out, header);
     }
 
-    /// Handles an invitation to a later configuration by catching up from the sender [PROTO-152]. A primary ignores invitations from
-    /// non-members. A replica in any other role accepts such invitations, because the later configuration may include this
-    /// replica [DEC-17] [HARD-309]. An invitation is also ignored if it contradicts the votes of a live primary [HARD-391].
+    /// Handles an invitation to a later configuration by catching up from the sender [PROTO-152]. A primary
+    /// ignores invitations from non-members. A replica in any other role accepts such invitations, because
+    /// the later configuration may include this replica [DEC-17] [HARD-309]. An invitation is also ignored if
+    /// it contradicts the votes of a live primary [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
@@ -188,8 +193,9 @@ impl Engine {
         }
         let trusted =
             own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
-        // If a download from a member has timed out, ignore that member's invitations (Join messages) for a while. Otherwise they might
-        // always arrive first, and this replica would never try another member [XFER-53].
+        // If a download from a member has timed out, ignore that member's invitations (Join messages) for a
+        // while. Otherwise they might always arrive first, and this replica would never try another
+        // member [XFER-53].
         let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
         if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
             return;
@@ -204,14 +210,15 @@ impl Engine {
         }
     }
 
-    /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if earlier fetches made no progress
-    /// and that member's checkpoint is recent enough to copy instead.
+    /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if
+    /// earlier fetches made no progress and that member's checkpoint is recent enough to copy instead.
     fn may_learn_from(&self, join: &Join) -> bool {
         self.learner.has_log(join.header.member)
             || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
     }
 
-    /// Whether this member should catch up from the sender of `join`, which is an invitation to a later configuration.
+    /// Whether this member should catch up from the sender of `join`, which is an invitation to a later
+    /// configuration.
     fn follows_invitation(&mut self, join: &Join) -> bool {
         let member = join.header.member;
         let claim = Claim::Configuration(join.header.configuration);
@@ -225,10 +232,11 @@ impl Engine {
             return false;
         }
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
-        // If the invitation (the Join message) is correct, the current configuration has no votes at or after decree `first` [PROTO-23].
+        // If the invitation (the Join message) is correct, the current configuration has no votes at or after
+        // decree `first` [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        // With pipelining, compare only committed decrees. A deposed primary may have proposed votes for decrees after the last decree of
-        // its configuration.
+        // With pipelining, compare only committed decrees. A deposed primary may have proposed votes for
+        // decrees after the last decree of its configuration.
         let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
         let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
         if contradicted {

@@ -16,8 +16,8 @@ pub struct Restart {
     pub votes: Vec<Vote>,
     /// How far the log once reached, according to the progress file.
     pub progress: Progress,
-    /// True if the application's state must first be copied from another member. The state counts as missing until the event
-    /// [`StateArrived`](super::Event::StateArrived).
+    /// True if the application's state must first be copied from another member. The state counts as missing
+    /// until the event [`StateArrived`](super::Event::StateArrived).
     pub lacks_state: bool,
 }
 
@@ -30,12 +30,13 @@ impl From<Recovered> for Restart {
 /// The state that was recovered from the files in a data directory [STOR-59] [XFER-44].
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// The newest accepted vote. If there is none, this is an empty placeholder that is not in the log. The placeholder has the empty
-    /// ballot, and its decree is 0 or the first decree of the configuration.
+    /// The newest accepted vote. If there is none, this is an empty placeholder that is not in the log. The
+    /// placeholder has the empty ballot, and its decree is 0 or the first decree of the configuration.
     pub accepted: Vote,
     /// The highest ballot that was promised or accepted.
     pub promised: Ballot,
-    /// The last executed decree. Without pipelining, either `executed + 1 == accepted.decree()` holds, or both values are 0 [PROTO-25].
+    /// The last executed decree. Without pipelining, either `executed + 1 == accepted.decree()` holds, or
+    /// both values are 0 [PROTO-25].
     pub executed: Decree,
     /// The configuration in effect after the last executed decree.
     pub state_configuration: Configuration,
@@ -43,14 +44,16 @@ pub struct Recovered {
     pub voting_configuration: Configuration,
     /// The newest usable checkpoint.
     pub checkpoint: Option<CheckpointInfo>,
-    /// The highest configuration number known to be defunct (replaced by a later configuration), as stored in `defunct.txt`.
+    /// The highest configuration number known to be defunct (replaced by a later configuration), as stored in
+    /// `defunct.txt`.
     pub defunct: u32,
-    /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost [HARD-374]. The replica must fetch
-    /// that decree again before it votes or starts an election.
+    /// The newest vote that this replica is known to have accepted. Set only if part of the log was
+    /// lost [HARD-374]. The replica must fetch that decree again before it votes or starts an election.
     pub relearn: Option<Position>,
     /// How much older the newest checkpoint is than the newest log file [XFER-32].
     pub checkpoint_lag: Duration,
-    /// The log files, oldest first, from the file at which recovery began to the current file. The list is never empty [STOR-28].
+    /// The log files, oldest first, from the file at which recovery began to the current file. The list is
+    /// never empty [STOR-28].
     pub logs: Vec<LogFileInfo>,
 }
 

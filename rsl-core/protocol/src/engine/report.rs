@@ -17,12 +17,14 @@ pub enum Report {
     LogHangs(Duration),
     /// Votes have waited for this long and none was chosen, so the primary lets the others elect a successor.
     VotesStall(Duration),
-    /// The primary has made no progress in applying log entries for this long, so it lets the other members elect a successor.
+    /// The primary has made no progress in applying log entries for this long, so it lets the other members
+    /// elect a successor.
     ExecutionStalls(Duration),
-    /// Like `ExecutionStalls`, but execution is blocked because the application is saving a checkpoint directly from its live state, rather
-    /// than from a snapshot.
+    /// Like `ExecutionStalls`, but execution is blocked because the application is saving a checkpoint
+    /// directly from its live state, rather than from a snapshot.
     SaveStalls(Duration),
-    /// The primary throttles writes, because all secondaries are so far behind in applying the log that none could take over quickly.
+    /// The primary throttles writes, because all secondaries are so far behind in applying the log that none
+    /// could take over quickly.
     NoSuccessorNear,
     /// A vote with a wrong message checksum was dropped [HARD-303].
     BadVoteChecksum(MemberId),
@@ -32,8 +34,8 @@ pub enum Report {
     AbsurdBallot(MemberId),
     /// No higher ballot is left for a candidate to choose [HARD-306].
     BallotsExhausted,
-    /// A message from the given member was dropped, because the answer would contain a member id that the current protocol version cannot
-    /// encode [HARD-13].
+    /// A message from the given member was dropped, because the answer would contain a member id that the
+    /// current protocol version cannot encode [HARD-13].
     CannotEncode(MemberId),
     /// A ReconfigurationDecision names a vote that changes no configuration [HARD-310].
     BadDecision(MemberId),
@@ -41,7 +43,8 @@ pub enum Report {
     NoSuccessor,
     /// The given member lags so far behind that it needs more of the log than this replica retains for it.
     CannotGain(MemberId),
-    /// This replica copies a newer checkpoint, because the other members no longer serve the log that follows its current checkpoint.
+    /// This replica copies a newer checkpoint, because the other members no longer serve the log that follows
+    /// its current checkpoint.
     CopiesAgain,
     /// The votes of a majority contradict what this member reports [HARD-391].
     Contradicted {
@@ -60,7 +63,8 @@ pub enum Report {
 }
 
 impl Report {
-    /// Returns a link to the section of `docs/RECOVERY.md` that says what to do, or `None` if the operator can do nothing.
+    /// Returns a link to the section of `docs/RECOVERY.md` that says what to do, or `None` if the operator
+    /// can do nothing.
     #[must_use]
     pub const fn entry(&self) -> Option<&'static str> {
         match self {

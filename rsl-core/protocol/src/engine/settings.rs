@@ -7,7 +7,8 @@ use super::prng::Prng;
 use super::window::Window;
 use crate::types::{MemberId, ProtocolVersion};
 
-/// The validated settings of one engine. If a field's description mentions randomization, the engine applies that randomization itself.
+/// The validated settings of one engine. If a field's description mentions randomization, the engine applies
+/// that randomization itself.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Parameters {
@@ -17,11 +18,13 @@ pub struct Parameters {
     pub learn_port: u16,
     /// The protocol version at the start [PROTO-41].
     pub version: ProtocolVersion,
-    /// How long this replica postpones an election after it has promised another member's new ballot. Legacy: m_newLeaderGracePeriodSec.
+    /// How long this replica postpones an election after it has promised another member's new ballot. Legacy:
+    /// m_newLeaderGracePeriodSec.
     pub new_leader_grace_period: Duration,
     /// Longest pause between votes of an idle primary. Legacy: m_heartBeatIntervalSec.
     pub heartbeat_interval: Duration,
-    /// How long a secondary waits to hear from the primary before it starts an election. Legacy: m_electionDelaySec.
+    /// How long a secondary waits to hear from the primary before it starts an election. Legacy:
+    /// m_electionDelaySec.
     pub election_delay: Duration,
     /// The randomization of `election_delay` in percent, 0..=100. Legacy: m_electionRandomize.
     pub election_randomize_percent: u32,
@@ -29,13 +32,15 @@ pub struct Parameters {
     pub max_election_randomize: Duration,
     /// The interval between rounds of status queries. Legacy: m_initializeRetryIntervalSec.
     pub initialize_retry_interval: Duration,
-    /// The pause before a Prepare is resent to a peer that is not connected. Legacy: m_prepareRetryIntervalSec.
+    /// The pause before a Prepare is resent to a peer that is not connected. Legacy:
+    /// m_prepareRetryIntervalSec.
     pub prepare_retry_interval: Duration,
     /// The pause before a vote is resent to a peer that is not connected. Legacy: m_voteRetryIntervalSec.
     pub vote_retry_interval: Duration,
     /// The pause before a vote or Prepare is resent to a connected peer. Legacy: m_receiveTimeoutSec.
     pub receive_timeout: Duration,
-    /// The primary steps down if a vote has waited this long for a majority. Legacy: `m_voteMaxOutstandingIntervalSec`.
+    /// The primary steps down if a vote has waited this long for a majority. Legacy:
+    /// `m_voteMaxOutstandingIntervalSec`.
     pub vote_max_outstanding_interval: Duration,
     /// The interval at which a primary looks for a checkpoint to copy. Legacy: m_cPQueryRetryIntervalSec.
     pub checkpoint_query_interval: Duration,
@@ -47,46 +52,51 @@ pub struct Parameters {
     pub max_log_len: u64,
     /// The randomization of `max_log_len` in percent, 0..=100. Legacy: m_logLenRandomize.
     pub log_len_randomize_percent: u32,
-    /// The maximum size, in bytes, of the votes that a replica caches while it is initializing. Legacy: m_maxCacheLengthMB.
+    /// The maximum size, in bytes, of the votes that a replica caches while it is initializing. Legacy:
+    /// m_maxCacheLengthMB.
     pub max_cache_len: u64,
     /// The largest vote in bytes: the message limit minus the header of a PrepareAccepted, which contains a
     /// vote [HARD-558].
     pub max_vote_len: u64,
-    /// Whether this replica may become a candidate while committed decrees are still waiting to be executed. Legacy:
-    /// m_allowPrimaryPromotionWhileCatchingUp.
+    /// Whether this replica may become a candidate while committed decrees are still waiting to be executed.
+    /// Legacy: m_allowPrimaryPromotionWhileCatchingUp.
     pub promote_while_catching_up: bool,
     /// Whether this replica accepts Bootstrap messages from its peers [HARD-308] [DEC-15].
     pub remote_bootstrap: bool,
-    /// Use the flag of SetAcceptMessages instead of asking the application. Legacy: m_useGlobalAcceptMessagesFlag.
+    /// Use the flag of SetAcceptMessages instead of asking the application. Legacy:
+    /// m_useGlobalAcceptMessagesFlag.
     pub use_global_accept_flag: bool,
-    /// How long a primary waits for replies from a majority, or for its own log write, before it steps down. The default is the election
-    /// delay. [`Self::vote_max_outstanding_interval`] remains the upper limit [PROTO-109] [HARD-323].
+    /// How long a primary waits for replies from a majority, or for its own log write, before it steps down.
+    /// The default is the election delay. [`Self::vote_max_outstanding_interval`] remains the upper
+    /// limit [PROTO-109] [HARD-323].
     pub majority_timeout: Option<Duration>,
-    /// If true, a primary that gives up leadership continues as a secondary. By default the replica stops instead, as in the legacy
-    /// library [HARD-321].
+    /// If true, a primary that gives up leadership continues as a secondary. By default the replica stops
+    /// instead, as in the legacy library [HARD-321].
     pub steps_down_in_place: bool,
     /// Limits the votes in flight.
     pub window: Window,
-    /// How many bytes of old log files are kept for members that catch up. The limit in effect is at least twice the checkpoint's size.
+    /// How many bytes of old log files are kept for members that catch up. The limit in effect is at least
+    /// twice the checkpoint's size.
     pub spare_logs: u64,
     /// This replica asks for leadership whenever it has followed another primary for a while.
     pub prefers_to_lead: bool,
-    /// If true, the voting member whose id and address have the highest hash asks to become primary, unless an operator has chosen the
-    /// primary.
+    /// If true, the voting member whose id and address have the highest hash asks to become primary, unless
+    /// an operator has chosen the primary.
     pub spreads_primaries: bool,
     /// Enables fast failover, with which elections take milliseconds and an idle set writes nothing.
     pub fast_failover: bool,
-    /// If true, a primary steps down when it gets stuck applying log entries. It also throttles writes while all secondaries are far behind
-    /// in applying them.
+    /// If true, a primary steps down when it gets stuck applying log entries. It also throttles writes while
+    /// all secondaries are far behind in applying them.
     pub watches_execution: bool,
     /// The length of the leases that this replica grants and asks for.
     pub read_lease: Option<Duration>,
     /// A secondary saves a checkpoint only while no other secondary does.
     pub saves_in_turn: bool,
-    /// If true, a full log file triggers a checkpoint only when the log written since the last checkpoint is at least half the size of that
-    /// checkpoint.
+    /// If true, a full log file triggers a checkpoint only when the log written since the last checkpoint is
+    /// at least half the size of that checkpoint.
     pub spaces_checkpoints: bool,
-    /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that saved a checkpoint can use it.
+    /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that
+    /// saved a checkpoint can use it.
     pub stores_state: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
@@ -139,8 +149,8 @@ impl Parameters {
         }
     }
 
-    /// Whether the secondaries save their checkpoints one at a time. This is unnecessary if the application keeps its state on disk,
-    /// because saving a checkpoint is then quick.
+    /// Whether the secondaries save their checkpoints one at a time. This is unnecessary if the application
+    /// keeps its state on disk, because saving a checkpoint is then quick.
     pub(super) const fn takes_turns_to_save(&self) -> bool {
         self.saves_in_turn && !self.stores_state
     }
@@ -150,7 +160,8 @@ impl Parameters {
         prng.randomize(self.max_log_len, self.log_len_randomize_percent, self.max_log_len)
     }
 
-    /// Randomizes `delay`, because members with the same settings should not start their elections together [PROTO-123].
+    /// Randomizes `delay`, because members with the same settings should not start their elections
+    /// together [PROTO-123].
     pub(super) fn random_election_delay(&self, delay: Duration, prng: &mut Prng) -> Duration {
         prng.randomize_duration(delay, self.election_randomize_percent, self.max_election_randomize)
     }

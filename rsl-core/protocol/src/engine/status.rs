@@ -47,7 +47,8 @@ pub struct Status {
     pub copy_at: Option<Decree>,
     /// Whether a checkpoint is being saved.
     pub saving: bool,
-    /// The member that owns the ballot of the newest accepted vote, if it is in the configuration [PROTO-126].
+    /// The member that owns the ballot of the newest accepted vote, if it is in the
+    /// configuration [PROTO-126].
     pub current_primary: Option<MemberId>,
     /// When the newest accepted vote was received or proposed; `None` if it was read from the log at startup.
     pub received_at: Option<Instant>,
@@ -103,8 +104,8 @@ impl Engine {
         self.cx.reach()
     }
 
-    /// Whether the replica has started a new log file because older files are damaged, and still lacks the checkpoint that replaces those
-    /// files.
+    /// Whether the replica has started a new log file because older files are damaged, and still lacks the
+    /// checkpoint that replaces those files.
     #[must_use]
     pub fn is_replacing_files(&self) -> bool {
         self.checkpoints.is_replacing_files(&self.cx)
@@ -122,8 +123,8 @@ impl Engine {
         self.admission.has_founded()
     }
 
-    /// Whether this replica's last election was planned, that is, caused by a handover, a request from the application or a membership
-    /// change.
+    /// Whether this replica's last election was planned, that is, caused by a handover, a request from the
+    /// application or a membership change.
     #[must_use]
     pub fn is_election_planned(&self) -> bool {
         self.leadership.is_planned()
@@ -147,15 +148,16 @@ impl Engine {
         self.cx.accepted.link().is_some()
     }
 
-    /// Returns the data-loss marker, or `None` if no data is missing. If a call into the engine changes the marker, the driver must persist
-    /// the marker before it performs that call's effects. After a restart, the driver passes it in as
-    /// [`Recovered::relearn`](super::Recovered::relearn).
+    /// Returns the data-loss marker, or `None` if no data is missing. If a call into the engine changes the
+    /// marker, the driver must persist the marker before it performs that call's effects. After a restart,
+    /// the driver passes it in as [`Recovered::relearn`](super::Recovered::relearn).
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
         self.admission.mark()
     }
 
-    /// Whether the directory may lack promises or votes, so that this replica does not vote. [`waits_for`](Self::waits_for) has the reason.
+    /// Whether the directory may lack promises or votes, so that this replica does not vote.
+    /// [`waits_for`](Self::waits_for) has the reason.
     #[must_use]
     pub const fn must_relearn(&self) -> bool {
         self.admission.is_pending()
@@ -207,7 +209,8 @@ impl Engine {
         }
     }
 
-    /// Returns why this replica is not participating in the set at time `now`, or `None` if it is participating.
+    /// Returns why this replica is not participating in the set at time `now`, or `None` if it is
+    /// participating.
     #[must_use]
     pub fn unready(&self, now: Instant) -> Option<Unready> {
         if let Some(wait) = self.waits_for() {
@@ -237,23 +240,24 @@ impl Engine {
         }
     }
 
-    /// Builds the query for the members that a configuration change adds. The driver sends it to their learn ports, and passes each reply
-    /// to the engine as an [`Event`](super::Event).
+    /// Builds the query for the members that a configuration change adds. The driver sends it to their learn
+    /// ports, and passes each reply to the engine as an [`Event`](super::Event).
     #[must_use]
     pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
         Message::inquiry(version, 0)
     }
 
-    /// Returns the messages that let added members vote in the next configuration, even if a failure occurs before that configuration
-    /// begins. The driver sends the messages to those members' learn ports. A member gets a message if it has a new data directory and has
-    /// replied to `question_for_newcomers`. Returns `None` until a vote proposed after those replies is committed.
+    /// Returns the messages that let added members vote in the next configuration, even if a failure occurs
+    /// before that configuration begins. The driver sends the messages to those members' learn ports. A
+    /// member gets a message if it has a new data directory and has replied to `question_for_newcomers`.
+    /// Returns `None` until a vote proposed after those replies is committed.
     #[must_use]
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         self.admission.introductions(&self.cx)
     }
 
-    /// Returns the proposed members that, in this primary's view, would not participate, each with the reason. A member that is missing
-    /// from `probes` was not queried.
+    /// Returns the proposed members that, in this primary's view, would not participate, each with the
+    /// reason. A member that is missing from `probes` was not queried.
     #[must_use]
     pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let absence = |node: &Node| {

@@ -1,7 +1,9 @@
-//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not answer `Subscribe`.
+//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not
+//! answer `Subscribe`.
 //!
-//! A subscriber gets [heartbeats](super::heartbeats) that need no disk write, is told at once which votes are committed, takes turns with
-//! the other secondaries to save checkpoints, and can [forward](super::forwarding) requests.
+//! A subscriber gets [heartbeats](super::heartbeats) that need no disk write, is told at once which votes are
+//! committed, takes turns with the other secondaries to save checkpoints, and can
+//! [forward](super::forwarding) requests.
 
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use crate::wire::{Heartbeat, Named};
 
 /// The pause after the first request for a subscription. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// After this many unanswered `Subscribe` requests, the secondary assumes that its primary does not support subscriptions.
+/// After this many unanswered `Subscribe` requests, the secondary assumes that its primary does not support
+/// subscriptions.
 const ATTEMPTS: u32 = 7;
 
 /// A secondary's subscription to its primary's heartbeats, in one term.
@@ -60,7 +63,8 @@ impl Subscription {
         self.is_closed = true;
     }
 
-    /// Subscribes again immediately after the connection to the primary was reset. If the primary is alive, it replies with a heartbeat.
+    /// Subscribes again immediately after the connection to the primary was reset. If the primary is alive,
+    /// it replies with a heartbeat.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.asks_at = cx.now;
     }
@@ -82,7 +86,8 @@ impl Subscription {
         term == cx.term() && heartbeat.is_none() && attempts >= ATTEMPTS && cx.role == Role::Secondary
     }
 
-    /// Returns when to send the next `Subscribe` request. A request is due in each new term, and whenever the primary's heartbeats stop.
+    /// Returns when to send the next `Subscribe` request. A request is due in each new term, and whenever the
+    /// primary's heartbeats stop.
     pub(super) fn deadline(&self, cx: &Context, forwarder: &Forwarder) -> Option<Instant> {
         let by_setting = cx.settings.fast_failover
             || cx.settings.takes_turns_to_save()

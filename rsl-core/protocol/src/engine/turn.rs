@@ -1,4 +1,5 @@
-//! Runs the steps of one call of the engine (a turn) in order, handles the application's commands, and computes when the next turn is due.
+//! Runs the steps of one call of the engine (a turn) in order, handles the application's commands, and
+//! computes when the next turn is due.
 
 use super::context::Role;
 use super::core::Engine;
@@ -10,20 +11,22 @@ use super::leadership::{Candidacy, Reason, Tenure};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Message, Named};
 
-/// The events that are handled later in the same call of the engine. The lists are empty between calls, and keep their memory.
+/// The events that are handled later in the same call of the engine. The lists are empty between calls, and
+/// keep their memory.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     commands: Vec<Command>,
     messages: Vec<(Origin, Named)>,
 }
 
-/// Returns the emptied list for reuse in the next call of the engine, which saves an allocation. A list whose capacity has grown too large
-/// is dropped instead.
+/// Returns the emptied list for reuse in the next call of the engine, which saves an allocation. A list whose
+/// capacity has grown too large is dropped instead.
 fn kept<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
-/// The earliest of these times. This runs in every call of the engine, so it compares plain numbers to avoid branches.
+/// The earliest of these times. This runs in every call of the engine, so it compares plain numbers to avoid
+/// branches.
 #[inline]
 fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
     let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
@@ -31,7 +34,8 @@ fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
 }
 
 impl Engine {
-    /// Handles the events and the due timers, and adds all results to `output`. `now` must never go backwards.
+    /// Handles the events and the due timers, and adds all results to `output`. `now` must never go
+    /// backwards.
     pub fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         let last = self.cx.log.last();
         self.run_turn(now, &mut events, &mut output.effects);
@@ -44,8 +48,8 @@ impl Engine {
         }
     }
 
-    /// A fast path of [`handle`](Self::handle) for events that [concern](Self::concern) only reads. It may be used only before the time
-    /// that `deadline` returns.
+    /// A fast path of [`handle`](Self::handle) for events that [concern](Self::concern) only reads. It may be
+    /// used only before the time that `deadline` returns.
     pub fn handle_reads(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
@@ -85,8 +89,9 @@ impl Engine {
         }
         self.on_traffic();
         self.enter_configuration();
-        // Handle the commands before anything that can end this replica's term as primary. This ensures that the application is told about
-        // its aborted requests before it is told that the replica is no longer primary [API-105].
+        // Handle the commands before anything that can end this replica's term as primary. This ensures that
+        // the application is told about its aborted requests before it is told that the replica is no longer
+        // primary [API-105].
         for command in deferred.commands.drain(..) {
             self.on_command(command);
         }
@@ -118,8 +123,8 @@ impl Engine {
         self.out.swap(effects);
     }
 
-    /// Handles status queries, completed operations and changes of connection state at once [PROTO-48]. Puts votes into the cache, and the
-    /// remaining events into `deferred`.
+    /// Handles status queries, completed operations and changes of connection state at once [PROTO-48]. Puts
+    /// votes into the cache, and the remaining events into `deferred`.
     pub(super) fn take_event(&mut self, event: Event, deferred: &mut Deferred) {
         match event {
             Event::Read(read) => self.reads.begin(read),
@@ -168,8 +173,8 @@ impl Engine {
             Event::Refuted(yes) => self.on_refuted(yes),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
-                // A checkpoint that is due may have been waiting for this append to become durable. Request the checkpoint now, before the
-                // next proposal adds another record to the log [XFER-34].
+                // A checkpoint that is due may have been waiting for this append to become durable. Request
+                // the checkpoint now, before the next proposal adds another record to the log [XFER-34].
                 self.checkpoints.request_save(
                     &self.cx,
                     &mut self.out,
@@ -197,8 +202,9 @@ impl Engine {
         }
     }
 
-    /// Handles a lost connection to `member` by resending, on the next connection, all messages that the member has not answered. Only the
-    /// newest vote in flight is resent, and the member fetches the earlier ones.
+    /// Handles a lost connection to `member` by resending, on the next connection, all messages that the
+    /// member has not answered. Only the newest vote in flight is resent, and the member fetches the earlier
+    /// ones.
     fn send_again(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.moved_at = None;
@@ -268,8 +274,8 @@ impl Engine {
                 self.bootstrap.on_call(&self.cx, &mut self.out, members, timeout, token)
             }
             Command::AttemptPromotion => {
-                // Also ask the primary for a handover. An election alone could fail: the primary keeps renewing its lease, and under load
-                // some member is always ahead of this replica.
+                // Also ask the primary for a handover. An election alone could fail: the primary keeps
+                // renewing its lease, and under load some member is always ahead of this replica.
                 if self.subscription.last_heartbeat(&self.cx).is_some() {
                     self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
                 }
@@ -303,7 +309,8 @@ impl Engine {
         }
     }
 
-    /// Handles `messages` in order. If the configuration changes, the remaining messages are dropped [PROTO-52].
+    /// Handles `messages` in order. If the configuration changes, the remaining messages are
+    /// dropped [PROTO-52].
     fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
         for (from, message) in messages.drain(..) {

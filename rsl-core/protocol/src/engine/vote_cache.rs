@@ -19,8 +19,8 @@ pub(super) struct CachedVote {
     pub(super) was_kept: bool,
 }
 
-/// The votes in the order of arrival. They wait while the replica is Initializing or its log has a backlog. Otherwise every call of the
-/// engine handles them all [PROTO-51].
+/// The votes in the order of arrival. They wait while the replica is Initializing or its log has a backlog.
+/// Otherwise every call of the engine handles them all [PROTO-51].
 #[derive(Debug)]
 pub(super) struct VoteCache {
     votes: VecDeque<CachedVote>,
@@ -48,9 +48,10 @@ impl VoteCache {
         self.votes.front().map(|cached| cached.vote.decree())
     }
 
-    /// Adds a verified vote if it is newer than the last cached vote from the same sender [PROTO-49]. Votes from other senders are not
-    /// compared, so that one sender's higher ballot cannot suppress another sender's vote [HARD-305]. If `waits` is true (votes cannot be
-    /// processed right away) and the cache is full, the cache is cleared first [PROTO-50].
+    /// Adds a verified vote if it is newer than the last cached vote from the same sender [PROTO-49]. Votes
+    /// from other senders are not compared, so that one sender's higher ballot cannot suppress another
+    /// sender's vote [HARD-305]. If `waits` is true (votes cannot be processed right away) and the cache is
+    /// full, the cache is cleared first [PROTO-50].
     pub(super) fn push(&mut self, cached: CachedVote, waits: bool) {
         let position = cached.vote.position();
         let sender = cached.vote.header().member;
@@ -86,8 +87,8 @@ impl VoteCache {
         self.votes = votes;
     }
 
-    /// Reuses the buffer `emptied`, whose votes have been handled, unless the buffer has grown large. That saves an allocation for each
-    /// vote.
+    /// Reuses the buffer `emptied`, whose votes have been handled, unless the buffer has grown large. That
+    /// saves an allocation for each vote.
     pub(super) fn reuse(&mut self, emptied: VecDeque<CachedVote>) {
         if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= KEPT_ROOM {
             self.votes = emptied;

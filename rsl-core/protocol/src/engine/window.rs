@@ -1,14 +1,14 @@
 //! Pipelining, which lets a primary have several votes in flight (protocol version 7) [V7-11..V7-21].
 //!
-//! By the rules of versions 1 to 6, a primary proposes a vote only when the previous vote is chosen, so each vote proves that its
-//! predecessor has passed. Version 7 separates the two: a vote names the vote before it and the last decree that has passed ([`Link`]). The
-//! log is then a chain, as in Raft:
+//! By the rules of versions 1 to 6, a primary proposes a vote only when the previous vote is chosen, so each
+//! vote proves that its predecessor has passed. Version 7 separates the two: a vote names the vote before it
+//! and the last decree that has passed ([`Link`]). The log is then a chain, as in Raft:
 //!
-//! - A replica accepts a vote only after the one that it is linked to. So equal last votes mean equal logs, and one
-//!   acknowledgement counts for all votes before it.
+//! - A replica accepts a vote only after the one that it is linked to. So equal last votes mean equal logs,
+//!   and one acknowledgement counts for all votes before it.
 //! - Votes that have not passed can be replaced by those of a later primary.
-//! - The log of a candidate must not be older than that of the acceptor: first the ballot of the last vote counts, then
-//!   its decree.
+//! - The log of a candidate must not be older than that of the acceptor: first the ballot of the last vote
+//!   counts, then its decree.
 //!
 //! A configuration switches to linked votes with one vote that is still proposed by the old rules
 //! ([`Link::Activation`]). A replica's newest vote alone determines which rules hold for that replica.
@@ -24,7 +24,8 @@ use crate::wire::{Link, Vote};
 pub struct Window {
     /// The maximum number of votes in flight.
     pub votes: usize,
-    /// The primary stops proposing while this many bytes or more are in flight. The oldest vote in flight is not counted.
+    /// The primary stops proposing while this many bytes or more are in flight. The oldest vote in flight is
+    /// not counted.
     pub bytes: u64,
 }
 
@@ -41,9 +42,11 @@ impl Default for Window {
 /// The uncommitted tail of the log, between the last committed decree and the newest vote.
 #[derive(Debug, Default)]
 pub(super) struct LogWindow {
-    /// Whether this replica, as primary, may switch the set to linked votes (version 7), which allow several votes in flight.
+    /// Whether this replica, as primary, may switch the set to linked votes (version 7), which allow several
+    /// votes in flight.
     begins: bool,
-    /// The newest vote that the primary has reported as chosen. This replica may receive the vote itself later.
+    /// The newest vote that the primary has reported as chosen. This replica may receive the vote itself
+    /// later.
     chosen: Option<Position>,
     /// The accepted but uncommitted votes, except the newest one. Always empty without pipelining.
     unpassed: VecDeque<Vote>,
@@ -65,8 +68,9 @@ impl Newest {
         Newest { position: vote.position(), is_linked: vote.is_linked() }
     }
 
-    /// Returns true if `vote` has the same ballot as this vote and a lower decree. The log then already holds the value of `vote`, possibly
-    /// under another ballot, because only a higher ballot replaces votes [V7-12].
+    /// Returns true if `vote` has the same ballot as this vote and a lower decree. The log then already holds
+    /// the value of `vote`, possibly under another ballot, because only a higher ballot replaces
+    /// votes [V7-12].
     pub(super) fn includes(&self, vote: Position) -> bool {
         vote.ballot == self.position.ballot && vote.decree < self.position.decree
     }
@@ -74,15 +78,15 @@ impl Newest {
     /// Returns true if this vote equals or supersedes the lost vote at `missing`.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
-        // With pipelining, a vote for a later decree may still have a lower ballot than the missing vote, so the ballots must be compared
-        // too.
+        // With pipelining, a vote for a later decree may still have a lower ballot than the missing vote, so
+        // the ballots must be compared too.
         let is_newer = own.ballot >= missing.ballot;
         (own.decree > missing.decree && (is_newer || !self.is_linked))
             || (own.decree == missing.decree && is_newer)
     }
 
-    /// Returns true if a log that ends with `self` is less up to date than a log that ends with `other`. A member must not help elect a
-    /// candidate whose log is behind its own [V7-16].
+    /// Returns true if a log that ends with `self` is less up to date than a log that ends with `other`. A
+    /// member must not help elect a candidate whose log is behind its own [V7-16].
     pub(super) fn is_behind(&self, other: &Newest) -> bool {
         let own = &self.position;
         let other_position = &other.position;
@@ -109,7 +113,8 @@ pub(super) enum Place {
 }
 
 impl LogWindow {
-    /// Fills the window at startup with the recovered votes between the last executed decree and the newest vote.
+    /// Fills the window at startup with the recovered votes between the last executed decree and the newest
+    /// vote.
     pub(super) fn keep_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
         let last = votes.last().map_or(cx.passed, Vote::decree);
         let first = votes.first().map_or(cx.passed.next(), Vote::decree);
@@ -128,8 +133,9 @@ impl LogWindow {
     pub(super) fn is_ahead(&self, cx: &Context, other: &Newest) -> bool {
         let own = cx.newest();
         if own.is_linked || other.is_linked {
-            // The other member also counts as ahead if it holds a newer re-proposal of the last committed decree. Members that accepted the
-            // re-proposal would reject this replica as a candidate until this replica holds it too.
+            // The other member also counts as ahead if it holds a newer re-proposal of the last committed
+            // decree. Members that accepted the re-proposal would reject this replica as a candidate until
+            // this replica holds it too.
             let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
             other.position.decree >= first && own.is_behind(other)
         } else {
@@ -171,7 +177,8 @@ impl LogWindow {
         }
     }
 
-    /// Returns true if the local log matches the proposer's log up to the decree before `vote`. Committed decrees always match.
+    /// Returns true if the local log matches the proposer's log up to the decree before `vote`. Committed
+    /// decrees always match.
     pub(super) fn log_matches(&self, cx: &Context, vote: &Vote) -> bool {
         let before = vote.decree().previous();
         before <= cx.passed || self.vote_at(cx, before).is_some_and(|before| vote.is_linked_to(before))
@@ -186,14 +193,15 @@ impl LogWindow {
         self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
-    /// If the last committed decree was logged again after its commit, returns the ballot of that repeated vote. Recovery cannot tell that
-    /// the decree was already committed, so it would reject a following vote with a lower ballot [V7-21].
+    /// If the last committed decree was logged again after its commit, returns the ballot of that repeated
+    /// vote. Recovery cannot tell that the decree was already committed, so it would reject a following vote
+    /// with a lower ballot [V7-21].
     pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
         self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
-    /// Updates the window before a pipelined vote is accepted at position `vote`. Moves the current newest vote into the window if it is
-    /// uncommitted, and drops the votes that the new vote replaces.
+    /// Updates the window before a pipelined vote is accepted at position `vote`. Moves the current newest
+    /// vote into the window if it is uncommitted, and drops the votes that the new vote replaces.
     pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
         assert!(decree >= cx.passed, "what has passed remains");
@@ -215,14 +223,14 @@ impl LogWindow {
         self.unpassed.pop_front_if(|vote| vote.decree() < decree)
     }
 
-    /// Removes the vote of `decree` from the window, because the primary hands that vote to the application directly, together with the
-    /// request tokens.
+    /// Removes the vote of `decree` from the window, because the primary hands that vote to the application
+    /// directly, together with the request tokens.
     pub(super) fn take_unpassed(&mut self, decree: Decree) {
         self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }
 
-    /// Returns the `Link` with which this primary's next vote refers to its predecessor, the current newest vote. Returns `None` while the
-    /// set does not use pipelining.
+    /// Returns the `Link` with which this primary's next vote refers to its predecessor, the current newest
+    /// vote. Returns `None` while the set does not use pipelining.
     pub(super) fn next_link(&self, cx: &Context) -> Option<Link> {
         if cx.accepted.link().is_some() {
             return Some(Link::to(&cx.accepted));
@@ -230,8 +238,8 @@ impl LogWindow {
         (self.begins && cx.version.has_payload()).then_some(Link::Activation)
     }
 
-    /// Records a primary's report that its vote at `chosen` is committed. Only the ballot's owner may report this, because a replica that
-    /// fetched an old vote may hold it under a different ballot [XFER-16].
+    /// Records a primary's report that its vote at `chosen` is committed. Only the ballot's owner may report
+    /// this, because a replica that fetched an old vote may hold it under a different ballot [XFER-16].
     pub(super) fn hear_chosen(&mut self, chosen: Position) {
         if self.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree) {
             self.set_chosen(chosen);
@@ -247,8 +255,8 @@ impl LogWindow {
         self.chosen.filter(|chosen| chosen.ballot == ballot)
     }
 
-    /// Returns the first decree to fetch from another member. With pipelining, the uncommitted local decrees are fetched again, because
-    /// they may have to be replaced.
+    /// Returns the first decree to fetch from another member. With pipelining, the uncommitted local decrees
+    /// are fetched again, because they may have to be replaced.
     pub(super) fn learns_from(&self, cx: &Context) -> Decree {
         let newest = cx.accepted.decree();
         let first = if self.repeated_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };

@@ -1,5 +1,5 @@
-//! The body of a checkpoint, which holds the application's bytes: either without structure (raw), or in blocks
-//! with a checksum each [STOR-41] [STOR-42].
+//! The body of a checkpoint, which holds the application's bytes: either without structure (raw), or in
+//! blocks with a checksum each [STOR-41] [STOR-42].
 
 /// The size of a checkpoint block from version 4 on, including its checksum.
 pub const BLOCK_SIZE: u32 = 4_194_304;
@@ -44,8 +44,8 @@ pub enum BodyError {
 }
 
 impl BodyLayout {
-    /// Creates the layout of a body that starts at offset `start` and has blocks of `block_size` bytes. A `block_size` of 0 means that the
-    /// body is not divided into blocks.
+    /// Creates the layout of a body that starts at offset `start` and has blocks of `block_size` bytes. A
+    /// `block_size` of 0 means that the body is not divided into blocks.
     ///
     /// # Errors
     /// If the block size is invalid.
@@ -100,8 +100,8 @@ impl BodyLayout {
         }
     }
 
-    /// Returns the block that contains byte `position` of the application's data, whose total length is `data`. Returns `None` if
-    /// `position` is past the end or the body has no blocks.
+    /// Returns the block that contains byte `position` of the application's data, whose total length is
+    /// `data`. Returns `None` if `position` is past the end or the body has no blocks.
     #[must_use]
     pub fn block_at(&self, position: u64, data: u64) -> Option<Block> {
         let full = self.block_data()?;

@@ -15,13 +15,15 @@ use crate::wire::{
 /// The header of a checkpoint file. The application's bytes follow it [STOR-32].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointHeader {
-    /// The version of the header, which is the protocol version that the writer used when it saved the checkpoint [STOR-39].
+    /// The version of the header, which is the protocol version that the writer used when it saved the
+    /// checkpoint [STOR-39].
     pub version: ProtocolVersion,
     /// The replica that produced the file.
     pub member: MemberId,
     /// The checkpoint holds the state after this decree.
     pub executed: Decree,
-    /// The highest ballot that the writer had promised or accepted. In versions 1 and 2, this is the ballot of `next_vote` [STOR-38].
+    /// The highest ballot that the writer had promised or accepted. In versions 1 and 2, this is the ballot
+    /// of `next_vote` [STOR-38].
     pub promised: Ballot,
     /// The configuration in effect for the saved state. Headers of versions 1 and 2 do not contain it.
     pub configuration: Option<Configuration>,
@@ -71,8 +73,8 @@ pub enum HeaderEncodeError {
     /// A field cannot be encoded in the header's protocol version.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The vote has a newer protocol version than the checkpoint. Versions 1 and 2 forbid this, because they use the vote for the next
-    /// decree as the checkpoint's header [HARD-42].
+    /// The vote has a newer protocol version than the checkpoint. Versions 1 and 2 forbid this, because they
+    /// use the vote for the next decree as the checkpoint's header [HARD-42].
     #[error("a version {header} checkpoint cannot carry a version {vote} vote")]
     VoteTooNew {
         /// The version of the header.
@@ -85,12 +87,14 @@ pub enum HeaderEncodeError {
     NoConfiguration(ProtocolVersion),
 }
 
-/// The size of the fields that version 4 adds after the member set: `state_saved`, the file size and the block size.
+/// The size of the fields that version 4 adds after the member set: `state_saved`, the file size and the
+/// block size.
 const V4_FIELDS: u64 = 1 + 8 + 4;
 
 impl CheckpointHeader {
-    /// Returns the header version to write under protocol `version`. In versions 1 and 2, `next_vote` itself serves as the header. If that
-    /// vote has a later version, the later version is returned, so that readers do not misparse the file [HARD-42].
+    /// Returns the header version to write under protocol `version`. In versions 1 and 2, `next_vote` itself
+    /// serves as the header. If that vote has a later version, the later version is returned, so that readers
+    /// do not misparse the file [HARD-42].
     #[must_use]
     pub fn version_for(version: ProtocolVersion, next_vote: &Vote) -> ProtocolVersion {
         if version.has_configuration() { version } else { version.max(next_vote.version()) }
@@ -102,8 +106,9 @@ impl CheckpointHeader {
         if version.has_string_ids() { BLOCK_SIZE } else { 0 }
     }
 
-    /// Reads the length of the header from the first page of the file [STOR-35]. `cap` is the largest length to accept, which limits what a
-    /// peer can declare. For a local file, pass the size of the file [HARD-38].
+    /// Reads the length of the header from the first page of the file [STOR-35]. `cap` is the largest length
+    /// to accept, which limits what a peer can declare. For a local file, pass the size of the
+    /// file [HARD-38].
     ///
     /// # Errors
     /// If the page is incomplete or does not start a checkpoint.
@@ -128,8 +133,9 @@ impl CheckpointHeader {
         Ok(length)
     }
 
-    /// Decodes a header. `bytes` must contain the whole header, whose length [`length_from`](Self::length_from) returns. Unused bytes at
-    /// the end of the header and after ids are ignored [STOR-34].
+    /// Decodes a header. `bytes` must contain the whole header, whose length
+    /// [`length_from`](Self::length_from) returns. Unused bytes at the end of the header and after ids are
+    /// ignored [STOR-34].
     ///
     /// # Errors
     /// If the header is invalid [STOR-37].
@@ -176,7 +182,8 @@ impl CheckpointHeader {
         })
     }
 
-    /// Derives the header of a version 1 or 2 checkpoint from `next_vote`, the log entry that follows the checkpoint [STOR-38].
+    /// Derives the header of a version 1 or 2 checkpoint from `next_vote`, the log entry that follows the
+    /// checkpoint [STOR-38].
     fn from_vote(next_vote: Vote) -> Result<CheckpointHeader, HeaderError> {
         Ok(CheckpointHeader {
             version: next_vote.version(),
@@ -220,8 +227,8 @@ impl CheckpointHeader {
         BodyLayout::new(self.encoded_len(), self.block_size)
     }
 
-    /// Raises the promised ballot of a copied checkpoint to that of this replica [STOR-53]. Headers of versions 1 and 2 have no field for
-    /// that ballot, and are left unchanged [HARD-41].
+    /// Raises the promised ballot of a copied checkpoint to that of this replica [STOR-53]. Headers of
+    /// versions 1 and 2 have no field for that ballot, and are left unchanged [HARD-41].
     pub fn raise_promised(&mut self, promised: Ballot) {
         if self.version.has_configuration() {
             self.promised = self.promised.max(promised);

@@ -1,5 +1,5 @@
-//! The file `defunct.txt`, which stores the number of the newest configuration that is known to be defunct: a later configuration has begun
-//! to vote.
+//! The file `defunct.txt`, which stores the number of the newest configuration that is known to be defunct: a
+//! later configuration has begun to vote.
 
 /// Reads `defunct.txt`: its first four bytes, or 0 if there are fewer [STOR-7].
 #[must_use]

@@ -1,7 +1,8 @@
-//! The journal that many replicas of a process share, and the file in a data directory that names that journal.
+//! The journal that many replicas of a process share, and the file in a data directory that names that
+//! journal.
 //!
-//! A journal file consists of blocks. Each block is written and synced as a whole, starts at a page boundary, and contains what
-//! several replicas have written to their logs.
+//! A journal file consists of blocks. Each block is written and synced as a whole, starts at a page boundary,
+//! and contains what several replicas have written to their logs.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -11,12 +12,13 @@ use crate::wire::codec::Reader;
 use crate::wire::{Checksum, DecodeError, checksum};
 
 const BLOCK_MAGIC: &[u8; 4] = b"RSLJ";
-/// The size of a block's header: the magic, the length of the entries, the number of the journal file, and a checksum.
+/// The size of a block's header: the magic, the length of the entries, the number of the journal file, and a
+/// checksum.
 const BLOCK_HEADER: usize = 24;
 const MARK_MAGIC: &[u8; 8] = b"RSLJMARK";
 
-/// Identifies one run of a replica, from its start to its stop, in a journal. Each run gets a new key, so that the replica never mistakes
-/// entries of an earlier run for current entries.
+/// Identifies one run of a replica, from its start to its stop, in a journal. Each run gets a new key, so
+/// that the replica never mistakes entries of an earlier run for current entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JournalKey(pub [u8; 16]);
 
@@ -33,14 +35,15 @@ pub struct JournalEntry {
     pub bytes: Bytes,
 }
 
-/// The id of the journal that a file belongs to: the upper half of the file's number. The id is 0 in the first journal format, which has no
-/// `FileNote` entries.
+/// The id of the journal that a file belongs to: the upper half of the file's number. The id is 0 in the
+/// first journal format, which has no `FileNote` entries.
 pub const fn journal_id(number: u64) -> u64 {
     number >> 32
 }
 
-/// Metadata about a journal file and its neighbours, which recovery uses to detect a missing or truncated file. The metadata is stored as a
-/// journal entry with empty `bytes`. Earlier releases interpret such an entry as the clean shutdown of an unknown replica.
+/// Metadata about a journal file and its neighbours, which recovery uses to detect a missing or truncated
+/// file. The metadata is stored as a journal entry with empty `bytes`. Earlier releases interpret such an
+/// entry as the clean shutdown of an unknown replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
     /// This file has at least this many bytes.
@@ -52,7 +55,8 @@ pub enum FileNote {
         /// The offset at which the blocks of the earlier file end.
         end: u64,
     },
-    /// Every log with records in the given journal file has been synced. The value is the number of that journal file.
+    /// Every log with records in the given journal file has been synced. The value is the number of that
+    /// journal file.
     Released(u64),
     /// A newer journal file exists.
     Continued,
@@ -136,7 +140,8 @@ impl JournalBlock {
         self.0.truncate(BLOCK_HEADER);
     }
 
-    /// The length of the block that starts with these bytes, and the number of its journal file. `None` if no block starts here.
+    /// The length of the block that starts with these bytes, and the number of its journal file. `None` if no
+    /// block starts here.
     #[must_use]
     pub fn read_head(bytes: &[u8]) -> Option<(u64, u64)> {
         let rest = bytes.strip_prefix(BLOCK_MAGIC)?;
@@ -181,7 +186,8 @@ impl JournalBlock {
 pub struct JournalMark {
     /// The key that the replica's entries have in the journal.
     pub key: JournalKey,
-    /// The number of the journal file that was current when the replica started. Earlier files contain no entry with `key`.
+    /// The number of the journal file that was current when the replica started. Earlier files contain no
+    /// entry with `key`.
     pub since: u64,
     /// The directory of the journal.
     pub journal: String,

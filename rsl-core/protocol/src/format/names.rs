@@ -1,5 +1,5 @@
-//! The names of files in a working directory: `N.log`, `N.codex`, and how the legacy library reads other names
-//! [STOR-4] [STOR-5].
+//! The names of files in a working directory: `N.log`, `N.codex`, and how the legacy library reads other
+//! names [STOR-4] [STOR-5].
 
 use crate::types::Decree;
 
@@ -10,17 +10,20 @@ const CHECKPOINT: &str = ".codex";
 /// The suffix of the empty file that marks a checkpoint as copied from another member.
 const COPY_MARK: &str = ".copied";
 
-/// The file that stores the highest configuration number known to be defunct (replaced by a later configuration) [STOR-7].
+/// The file that stores the highest configuration number known to be defunct (replaced by a later
+/// configuration) [STOR-7].
 pub const DEFUNCT_FILE: &str = "defunct.txt";
-/// The name of the file that stores promises which no log or checkpoint contains [HARD-41]. Legacy replicas do not use this file.
+/// The name of the file that stores promises which no log or checkpoint contains [HARD-41]. Legacy replicas
+/// do not use this file.
 pub const PROMISE_FILE: &str = "promise.dat";
-/// The file that names the set, member and addresses of the directory [V7-25]. Legacy replicas do not know it.
+/// The file that names the set, member and addresses of the directory [V7-25]. Legacy replicas do not know
+/// it.
 pub const IDENTITY_FILE: &str = "identity.dat";
-/// The name of the file that points to the journal which holds this replica's newest log records. The replica removes the file when it
-/// stops cleanly.
+/// The name of the file that points to the journal which holds this replica's newest log records. The replica
+/// removes the file when it stops cleanly.
 pub const JOURNAL_FILE: &str = "journal.dat";
-/// The file that prevents a legacy replica from starting. A legacy replica mistakes the file for a log, finds no number in its name, and
-/// fails before it changes anything [STOR-5].
+/// The file that prevents a legacy replica from starting. A legacy replica mistakes the file for a log, finds
+/// no number in its name, and fails before it changes anything [STOR-5].
 pub const LEGACY_GUARD_FILE: &str = "journal.log";
 /// The sub-directory for temporary files. The replica empties it at startup [STOR-3].
 pub const TEMP_DIRECTORY: &str = "Temp";
@@ -29,8 +32,9 @@ pub const LOCK_FILE: &str = "rsl.lock";
 /// The file that names the process that holds the lock on the directory.
 pub const OWNER_FILE: &str = "rsl.owner";
 
-/// The name of the empty marker file which records that the state after `decree` was copied from another member. In that case, the linked
-/// (pipelined) votes in the local log up to that decree may never have been chosen [V7-21].
+/// The name of the empty marker file which records that the state after `decree` was copied from another
+/// member. In that case, the linked (pipelined) votes in the local log up to that decree may never have been
+/// chosen [V7-21].
 pub fn copy_mark(decree: Decree) -> String {
     format!("{decree}{COPY_MARK}")
 }
@@ -50,8 +54,8 @@ pub enum FileName {
 }
 
 impl FileName {
-    /// Parses a file name. A valid name consists of a decimal number, with no sign and no leading zeroes, and a lower-case
-    /// suffix [HARD-57].
+    /// Parses a file name. A valid name consists of a decimal number, with no sign and no leading zeroes, and
+    /// a lower-case suffix [HARD-57].
     #[must_use]
     pub fn parse(name: &str) -> Option<FileName> {
         let number = |suffix| {
@@ -87,8 +91,9 @@ pub fn is_foreign(name: &str) -> bool {
     pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
 }
 
-/// Matches `name` against the legacy library's search patterns, `*.log` and `*.codex`, ignoring case. Returns the `FileName` constructor
-/// for the pattern that matches. A longer extension that starts with `log` also matches, because of the file's Windows 8.3 short name.
+/// Matches `name` against the legacy library's search patterns, `*.log` and `*.codex`, ignoring case. Returns
+/// the `FileName` constructor for the pattern that matches. A longer extension that starts with `log` also
+/// matches, because of the file's Windows 8.3 short name.
 fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
     let (start, extension) = name.rsplit_once('.')?;
     let extension = extension.to_ascii_lowercase();
@@ -108,8 +113,8 @@ fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
 pub enum LegacyName {
     /// The legacy replica ignores the file.
     Ignored,
-    /// The legacy replica treats the file as the given log or checkpoint. Only the number at the start of the name counts, whatever
-    /// follows.
+    /// The legacy replica treats the file as the given log or checkpoint. Only the number at the start of the
+    /// name counts, whatever follows.
     File(FileName),
     /// A file with this name prevents the legacy replica from starting.
     Fatal,

@@ -7,8 +7,8 @@ use crate::wire::codec::Reader;
 use crate::wire::message_checksum;
 use crate::wire::{DecodeError, EncodeError, Header, Message, MessageId, Prepare, RawHeader, Vote};
 
-/// Every record and checkpoint header starts at a multiple of this many bytes, whatever the sector size of the
-/// device is [STOR-9].
+/// Every record and checkpoint header starts at a multiple of this many bytes, whatever the sector size of
+/// the device is [STOR-9].
 pub const PAGE: u64 = 512;
 
 /// Rounds `length` up to a multiple of the page size, using 64-bit arithmetic [HARD-37] [HARD-360].
@@ -126,7 +126,8 @@ impl Record {
         }
     }
 
-    /// Appends the record to `out`, which must end at a page boundary, and pads the record with zeroes to the next page boundary.
+    /// Appends the record to `out`, which must end at a page boundary, and pads the record with zeroes to the
+    /// next page boundary.
     ///
     /// # Errors
     /// Those of [`Record::encode`]. `out` then remains unchanged.
@@ -150,8 +151,8 @@ impl Record {
         Record::decode_from(bytes, Source::Peer)
     }
 
-    /// Like [`Record::decode`], but for a record from the replica's own log, in which a configuration cookie may have any
-    /// length [HARD-511].
+    /// Like [`Record::decode`], but for a record from the replica's own log, in which a configuration cookie
+    /// may have any length [HARD-511].
     ///
     /// # Errors
     /// As [`Record::decode`].
@@ -200,9 +201,9 @@ pub enum RecordId {
     Decision,
 }
 
-/// Reads the header of the record at the start of `bytes`, which need not contain the whole record. Readers of logs and catch-up streams
-/// first read one page and call this function. The header's length field, rounded up by [`round_to_page`], then gives the size of the whole
-/// record.
+/// Reads the header of the record at the start of `bytes`, which need not contain the whole record. Readers
+/// of logs and catch-up streams first read one page and call this function. The header's length field,
+/// rounded up by [`round_to_page`], then gives the size of the whole record.
 ///
 /// # Errors
 /// [`RecordError::Header`] and [`RecordError::NotLogged`].

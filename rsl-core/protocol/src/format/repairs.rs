@@ -1,5 +1,6 @@
-//! The files with which an operator repairs the application of a `Replicated`. `execution.txt` records how far the application has executed
-//! the log. `repairs.dat` records orders to skip a command or to copy another member's state. Legacy directories do not have these files.
+//! The files with which an operator repairs the application of a `Replicated`. `execution.txt` records how
+//! far the application has executed the log. `repairs.dat` records orders to skip a command or to copy
+//! another member's state. Legacy directories do not have these files.
 
 use std::fmt;
 
@@ -13,26 +14,27 @@ use crate::wire::{DecodeError, checksum};
 pub const REPAIRS_FILE: &str = "repairs.dat";
 /// The text file that records how far the application has executed the log. See [`ExecutionNote`].
 pub const EXECUTION_FILE: &str = "execution.txt";
-/// The maximum number of skipped commands that `repairs.dat` lists. The file keeps the newest ones. The application's state remembers all
-/// skipped commands.
+/// The maximum number of skipped commands that `repairs.dat` lists. The file keeps the newest ones. The
+/// application's state remembers all skipped commands.
 pub const MAX_SKIPS: usize = 32;
 
 const MAGIC: &[u8; 8] = b"RSLREPR1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
-/// A repair that an operator has ordered. Until the repair is done, the replica starts without the state of its application.
+/// A repair that an operator has ordered. Until the repair is done, the replica starts without the state of
+/// its application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Repair {
     /// Copy the application's state from the given member.
     TakeState(MemberId),
-    /// Skip a command as soon as all members have agreed to skip it. If a member has already applied the command, copy that member's state
-    /// instead.
+    /// Skip a command as soon as all members have agreed to skip it. If a member has already applied the
+    /// command, copy that member's state instead.
     Skip {
         /// The position of the command to skip.
         position: CommandPosition,
-        /// The members that, while they are down, need not agree to skip the command. They have not reached the command, or no longer
-        /// exist.
+        /// The members that, while they are down, need not agree to skip the command. They have not reached
+        /// the command, or no longer exist.
         without: Vec<MemberId>,
     },
 }
@@ -57,8 +59,8 @@ impl Repairs {
         std::mem::replace(&mut self.skips, all) != self.skips
     }
 
-    /// Returns the `Repairs` for a new set that keeps the commands before `end`. Orders to skip commands from `end` on are dropped, because
-    /// the new set's own commands will reuse those positions.
+    /// Returns the `Repairs` for a new set that keeps the commands before `end`. Orders to skip commands from
+    /// `end` on are dropped, because the new set's own commands will reuse those positions.
     #[must_use]
     pub fn before(&self, end: CommandPosition) -> Repairs {
         Repairs { skips: self.skips.iter().copied().filter(|skip| *skip < end).collect(), pending: None }
@@ -144,29 +146,33 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Returns true if the command at `position` may be the reason why the application did not finish applying this command or batch.
+    /// Returns true if the command at `position` may be the reason why the application did not finish
+    /// applying this command or batch.
     #[must_use]
     pub fn covers(self, position: CommandPosition) -> bool {
         self.decree == position.decree && self.index.is_none_or(|index| index == position.index)
     }
 }
 
-/// How far the application has executed the log. The file is overwritten in place and seldom synced, so it may be outdated. Outdated
-/// contents must never cause a command to be skipped.
+/// How far the application has executed the log. The file is overwritten in place and seldom synced, so it
+/// may be outdated. Outdated contents must never cause a command to be skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionNote {
     /// A decree that the application has applied completely, before or after the last restart.
     pub applied: Decree,
-    /// True while the replica replays its log at startup. It remains true if the process ends during the replay.
+    /// True while the replica replays its log at startup. It remains true if the process ends during the
+    /// replay.
     pub is_starting: bool,
-    /// The last command or batch that the application started to apply. `None` if the application finished applying it.
+    /// The last command or batch that the application started to apply. `None` if the application finished
+    /// applying it.
     pub unfinished: Option<Unfinished>,
     /// The error message, if the application failed while it applied the command or batch in `unfinished`.
     pub why: String,
 }
 
 impl ExecutionNote {
-    /// The text of the file. Its length is constant while `why` is empty, so that the file can be overwritten in place.
+    /// The text of the file. Its length is constant while `why` is empty, so that the file can be overwritten
+    /// in place.
     #[must_use]
     pub fn encode(&self) -> String {
         let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();

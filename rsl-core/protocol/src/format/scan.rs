@@ -1,4 +1,5 @@
-//! Reads a log file record by record, and distinguishes an incomplete write at the end of the file from corruption [STOR-29] [STOR-30].
+//! Reads a log file record by record, and distinguishes an incomplete write at the end of the file from
+//! corruption [STOR-29] [STOR-30].
 
 use std::io;
 
@@ -42,19 +43,20 @@ pub enum Tail {
     Clean,
     /// The rest of the file is all zeroes, and is at least one page long.
     Zeros,
-    /// Between 1 and 511 bytes, less than a page, follow the last record. A legacy replica crashes on such a log [HARD-33].
+    /// Between 1 and 511 bytes, less than a page, follow the last record. A legacy replica crashes on such a
+    /// log [HARD-33].
     PartialPage {
         /// The number of bytes after the last valid record.
         length: u64,
     },
-    /// A write was interrupted, so the file ends inside a record. In a file that was preallocated with zeroes, this also covers a damaged
-    /// record that contains a page of zeroes.
+    /// A write was interrupted, so the file ends inside a record. In a file that was preallocated with
+    /// zeroes, this also covers a damaged record that contains a page of zeroes.
     Torn(TailRecord),
-    /// A write was interrupted, so the page after the last valid record is all zeroes, but other data follows that page. This occurs only
-    /// in a log file that was filled with zeroes in advance.
+    /// A write was interrupted, so the page after the last valid record is all zeroes, but other data follows
+    /// that page. This occurs only in a log file that was filled with zeroes in advance.
     Headless,
-    /// A complete record with a wrong checksum, followed only by zeroes. Either a write was interrupted, or an
-    /// acknowledged record is damaged [HARD-34].
+    /// A complete record with a wrong checksum, followed only by zeroes. Either a write was interrupted, or
+    /// an acknowledged record is damaged [HARD-34].
     Damaged(TailRecord),
 }
 
@@ -130,7 +132,8 @@ pub struct LogScanner<'a, S: ?Sized> {
     window: Vec<u8>,
     /// The offset of `window` in the log.
     window_at: u64,
-    /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads a linked (pipelined) vote.
+    /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads
+    /// a linked (pipelined) vote.
     over_zeroes: Option<bool>,
 }
 
@@ -144,7 +147,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: None })
     }
 
-    /// Creates a scanner that starts at `offset` and stops at `end`. `offset` must be the start of a log record.
+    /// Creates a scanner that starts at `offset` and stops at `end`. `offset` must be the start of a log
+    /// record.
     #[must_use]
     pub const fn within(source: &'a S, offset: u64, end: u64) -> LogScanner<'a, S> {
         LogScanner {
@@ -157,9 +161,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         }
     }
 
-    /// Sets whether the log file was filled with zeroes in advance. If so, any pages of the last record may be missing after an interrupted
-    /// write, even the first page. By default, a scan of a whole log assumes a zero-filled file once it has read a linked (pipelined)
-    /// vote [DEC-20].
+    /// Sets whether the log file was filled with zeroes in advance. If so, any pages of the last record may
+    /// be missing after an interrupted write, even the first page. By default, a scan of a whole log assumes
+    /// a zero-filled file once it has read a linked (pipelined) vote [DEC-20].
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
         self.over_zeroes = Some(yes);
@@ -229,8 +233,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         }
     }
 
-    /// Calls `each` with every complete record from `offset` on that starts at a page boundary, and with that record's offset. Other bytes
-    /// between the records are skipped.
+    /// Calls `each` with every complete record from `offset` on that starts at a page boundary, and with that
+    /// record's offset. Other bytes between the records are skipped.
     ///
     /// # Errors
     /// If the device reports an I/O error.

@@ -1,5 +1,5 @@
-//! Reads the log records that a member sends in answer to a `FetchVotes` request. The rules are stricter than for a log on
-//! disk [WIRE-39] [XFER-22].
+//! Reads the log records that a member sends in answer to a `FetchVotes` request. The rules are stricter than
+//! for a log on disk [WIRE-39] [XFER-22].
 
 use std::io::{self, Read};
 
@@ -25,7 +25,8 @@ pub enum StreamError {
     TooLong(u32),
 }
 
-/// Reads the log records that another member sends. The buffer grows as bytes arrive, up to the maximum record size.
+/// Reads the log records that another member sends. The buffer grows as bytes arrive, up to the maximum
+/// record size.
 #[derive(Debug)]
 pub struct RecordStream<R> {
     reader: R,
@@ -38,8 +39,8 @@ pub struct RecordStream<R> {
 }
 
 impl<R: Read> RecordStream<R> {
-    /// Creates a stream that reads log records of at most `cap` bytes from `reader`. `cap` should be well above the message limit, because
-    /// legacy logs can contain larger votes [HARD-360] [HARD-558].
+    /// Creates a stream that reads log records of at most `cap` bytes from `reader`. `cap` should be well
+    /// above the message limit, because legacy logs can contain larger votes [HARD-360] [HARD-558].
     pub const fn new(reader: R, cap: u64) -> RecordStream<R> {
         RecordStream { reader, cap, offset: 0, ended: false }
     }

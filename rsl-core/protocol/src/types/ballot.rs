@@ -51,21 +51,24 @@ impl Position {
         Position { decree, ballot }
     }
 
-    /// Whether the decree or the ballot is lower than in `reference`. One lower part is enough, even if the other part is higher.
+    /// Whether the decree or the ballot is lower than in `reference`. One lower part is enough, even if the
+    /// other part is higher.
     #[must_use]
     pub fn is_lower(&self, reference: &Position) -> bool {
         self.decree < reference.decree || self.ballot < reference.ballot
     }
 
-    /// Whether this position has a higher decree than `reference` and no lower ballot, or the same decree and a higher ballot.
+    /// Whether this position has a higher decree than `reference` and no lower ballot, or the same decree and
+    /// a higher ballot.
     #[must_use]
     pub fn is_higher(&self, reference: &Position) -> bool {
         (self.decree > reference.decree && self.ballot >= reference.ballot)
             || (self.decree == reference.decree && self.ballot > reference.ballot)
     }
 
-    /// Whether this position may follow `reference` in a log: the same decree under the same or a higher ballot, or the next decree under
-    /// the same ballot. The result is true whenever [`is_same`](Self::is_same) is true.
+    /// Whether this position may follow `reference` in a log: the same decree under the same or a higher
+    /// ballot, or the next decree under the same ballot. The result is true whenever
+    /// [`is_same`](Self::is_same) is true.
     #[must_use]
     pub fn is_next(&self, reference: &Position) -> bool {
         (self.decree == reference.decree && self.ballot >= reference.ballot)

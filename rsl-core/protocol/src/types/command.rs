@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use super::Decree;
 
-/// The place of a command in the history of a set. It is the same at every member, and later commands have greater
-/// positions. As text it is the decree, a dot and the index: `17.3`.
+/// The place of a command in the history of a set. It is the same at every member, and later commands have
+/// greater positions. As text it is the decree, a dot and the index: `17.3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandPosition {
     /// The decree of the log entry that contains the command.

@@ -13,7 +13,8 @@ macro_rules! identifier {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// An identifier from its bytes; `None` when all are zero, which stands for "none" in messages and files.
+            /// An identifier from its bytes; `None` when all are zero, which stands for "none" in messages
+            /// and files.
             #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Option<$name> {
                 if u128::from_le_bytes(bytes) == 0 { None } else { Some($name(bytes)) }
@@ -51,11 +52,13 @@ macro_rules! identifier {
 }
 
 identifier! {
-    /// The identity of a replica set, and so of its history. A set that is founded, restored or recovered gets a new one.
+    /// The identity of a replica set, and so of its history. A set that is founded, restored or recovered
+    /// gets a new one.
     SetId
 }
 identifier! {
-    /// The id of a data directory. It is chosen at random when the directory is first used. A copy of the directory has the same id.
+    /// The id of a data directory. It is chosen at random when the directory is first used. A copy of the
+    /// directory has the same id.
     DirectoryId
 }
 
@@ -95,8 +98,8 @@ pub struct SetProposal {
     pub ballot: Ballot,
     /// The proposed identity.
     pub set: SetId,
-    /// Whether this replica has accepted the proposal. If not, the replica has only heard of the proposal, and does not count towards the
-    /// majority that the proposal needs.
+    /// Whether this replica has accepted the proposal. If not, the replica has only heard of the proposal,
+    /// and does not count towards the majority that the proposal needs.
     pub accepted: bool,
 }
 
@@ -105,8 +108,8 @@ pub struct SetProposal {
 pub struct SetClaim {
     /// The identity of the set, once the members have agreed on it. From then on it never changes.
     pub settled: Option<SetId>,
-    /// The proposed identity with the highest ballot that this replica has accepted. If the replica has accepted no proposal, this is the
-    /// highest proposal that it has seen.
+    /// The proposed identity with the highest ballot that this replica has accepted. If the replica has
+    /// accepted no proposal, this is the highest proposal that it has seen.
     pub proposal: Option<SetProposal>,
 }
 
@@ -114,8 +117,8 @@ pub struct SetClaim {
 mod tests {
     use super::*;
 
-    /// An identity is written and read in the same form, and letters may have either case. Any other text is an
-    /// error [V7-24].
+    /// An identity is written and read in the same form, and letters may have either case. Any other text is
+    /// an error [V7-24].
     #[test]
     fn identities_are_32_hexadecimal_digits() {
         let bytes = *b"\x01\x23\x45\x67\x89\xab\xcd\xef\x00\x00\x00\x00\x00\x00\x00\xff";

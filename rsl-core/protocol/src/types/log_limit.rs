@@ -7,15 +7,17 @@ use super::Instant;
 
 /// The shortest time between two lines for one key.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of keys that are tracked at a time. The lines of further keys are left out, and counted together.
+/// The maximum number of keys that are tracked at a time. The lines of further keys are left out, and counted
+/// together.
 const MAX_KEYS: usize = 16;
 
-/// Allows one log line a minute for each key, and counts the lines that were left out. A key distinguishes the
-/// causes of a line: a peer, an address, or `()` if there is only one cause.
+/// Allows one log line a minute for each key, and counts the lines that were left out. A key distinguishes
+/// the causes of a line: a peer, an address, or `()` if there is only one cause.
 #[derive(Clone, Debug)]
 pub struct LogLimit<K = ()> {
     entries: BTreeMap<K, Entry>,
-    /// The number of log lines that were suppressed for keys that did not fit into the table, or have been removed from it.
+    /// The number of log lines that were suppressed for keys that did not fit into the table, or have been
+    /// removed from it.
     others: u64,
 }
 
@@ -34,8 +36,8 @@ impl<K> Default for LogLimit<K> {
 }
 
 impl<K: Ord> LogLimit<K> {
-    /// Decides whether a line for `key` may be logged now. If so, returns the number of lines that were suppressed since the last logged
-    /// line.
+    /// Decides whether a line for `key` may be logged now. If so, returns the number of lines that were
+    /// suppressed since the last logged line.
     pub fn allows(&mut self, now: Instant, key: K) -> Option<u64> {
         if let Some(entry) = self.entries.get_mut(&key) {
             if now.since(entry.at) < INTERVAL {
@@ -63,8 +65,8 @@ impl<K: Ord> LogLimit<K> {
     }
 }
 
-/// A [`LogLimit`] for each topic, so that a topic with many keys does not suppress the lines of other topics. The topics must come from a
-/// fixed list.
+/// A [`LogLimit`] for each topic, so that a topic with many keys does not suppress the lines of other topics.
+/// The topics must come from a fixed list.
 #[derive(Clone, Debug)]
 pub struct TopicLimits<T, K>(BTreeMap<T, LogLimit<K>>);
 

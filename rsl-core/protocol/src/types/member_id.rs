@@ -7,9 +7,11 @@ use std::str::FromStr;
 /// Longest member id in bytes, without the terminating NUL.
 pub const MAX_MEMBER_ID: usize = 63;
 
-/// The name of a replica: at most 63 bytes without NUL, case-sensitive. The empty id belongs to the empty ballot.
+/// The name of a replica: at most 63 bytes without NUL, case-sensitive. The empty id belongs to the empty
+/// ballot.
 ///
-/// Quirk: ids are ordered by length first, then bytewise [WIRE-66]; for canonical decimals that is numeric order.
+/// Quirk: ids are ordered by length first, then bytewise [WIRE-66]; for canonical decimals that is numeric
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MemberId {
     length: u8,
@@ -92,8 +94,8 @@ impl MemberId {
         MemberId { length: digits.len().try_into().unwrap_or(20), bytes }
     }
 
-    /// Whether versions 1 to 3 can encode the id, so that a reader gets the same id back. Such an id is empty, or a positive decimal number
-    /// without leading zeroes [WIRE-65].
+    /// Whether versions 1 to 3 can encode the id, so that a reader gets the same id back. Such an id is
+    /// empty, or a positive decimal number without leading zeroes [WIRE-65].
     #[must_use]
     pub fn is_canonical_number(&self) -> bool {
         self.as_number().is_some_and(|number| MemberId::from_number(number) == *self)

@@ -13,8 +13,8 @@ pub const MAX_HOST_NAME: usize = 255;
 /// Longest cookie of a member set in bytes [WIRE-72].
 pub const MAX_MEMBER_SET_COOKIE: usize = 8192;
 
-/// The suffix of a host name that marks a member as non-voting. Because the mark is part of the name, it passes through every format and
-/// every language binding.
+/// The suffix of a host name that marks a member as non-voting. Because the mark is part of the name, it
+/// passes through every format and every language binding.
 pub const NON_VOTING: &str = "#non-voting";
 
 /// A member and its addresses.
@@ -30,19 +30,21 @@ pub struct Node {
     pub learn_port: u16,
     /// Port of the application. Up to version 3, messages carry it instead of the learn port [WIRE-70].
     pub app_port: u16,
-    /// The host name: up to 255 arbitrary bytes, stored without a terminating NUL. It may be an IPv6 address, and may end in
-    /// [`NON_VOTING`].
+    /// The host name: up to 255 arbitrary bytes, stored without a terminating NUL. It may be an IPv6 address,
+    /// and may end in [`NON_VOTING`].
     pub host_name: Bytes,
 }
 
 impl Node {
-    /// The port of the learn service: the configured one, or `rsl_port + 1` (modulo 65536) [WIRE-1] [PROTO-3].
+    /// The port of the learn service: the configured one, or `rsl_port + 1`
+    /// (modulo 65536) [WIRE-1] [PROTO-3].
     #[must_use]
     pub const fn effective_learn_port(&self) -> u16 {
         if self.learn_port == 0 { self.rsl_port.wrapping_add(1) } else { self.learn_port }
     }
 
-    /// Whether the member counts for majorities and may become primary. A non-voting member still executes every entry.
+    /// Whether the member counts for majorities and may become primary. A non-voting member still executes
+    /// every entry.
     #[must_use]
     pub fn is_voting(&self) -> bool {
         !self.host_name.ends_with(NON_VOTING.as_bytes())
@@ -52,7 +54,8 @@ impl Node {
     #[must_use]
     pub fn voting(&self, yes: bool) -> Node {
         if self.is_voting() == yes {
-            // The clone must share the bytes of the host name, because the C ABI looks up a node's priority by the address of those bytes.
+            // The clone must share the bytes of the host name, because the C ABI looks up a node's priority
+            // by the address of those bytes.
             return self.clone();
         }
         let host_name = if yes {
@@ -98,7 +101,8 @@ pub enum MemberSetError {
     /// The member's packet port is 0.
     #[error("member {0} has RSL port 0")]
     ZeroPort(MemberId),
-    /// A member id is not a positive decimal number, so versions 1 to 3 cannot encode it [WIRE-65] [HARD-302].
+    /// A member id is not a positive decimal number, so versions 1 to 3 cannot encode
+    /// it [WIRE-65] [HARD-302].
     #[error(
         "member id {id} cannot be used with protocol version {version}: it is not a plain decimal number"
     )]
@@ -181,7 +185,8 @@ impl MemberSet {
 /// A numbered member set [PROTO-141].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
-    /// The number of the configuration: 0 if the replica was never bootstrapped, and 1 for the first configuration.
+    /// The number of the configuration: 0 if the replica was never bootstrapped, and 1 for the first
+    /// configuration.
     pub number: u32,
     /// The first decree that the members of this configuration vote on.
     pub initial_decree: Decree,
@@ -246,8 +251,8 @@ mod tests {
         assert_eq!(set(many).verify(v4), Err(MemberSetError::TooManyMembers));
     }
 
-    /// Up to version 3, messages carry an id as a number. Only the plain decimal form is valid, so that two ids
-    /// of a set never have the same number. From version 4 on, ids are texts [HARD-504] [HARD-302].
+    /// Up to version 3, messages carry an id as a number. Only the plain decimal form is valid, so that two
+    /// ids of a set never have the same number. From version 4 on, ids are texts [HARD-504] [HARD-302].
     #[test]
     fn ids_do_not_collide_numerically() {
         for other in ["08", "010", "0x8", " 8", "8 ", "+8"] {

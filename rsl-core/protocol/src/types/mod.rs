@@ -1,4 +1,5 @@
-//! The basic values: decrees, ballots, members, versions, time. This module uses no other module of the crate.
+//! The basic values: decrees, ballots, members, versions, time. This module uses no other module of the
+//! crate.
 
 mod ballot;
 mod command;

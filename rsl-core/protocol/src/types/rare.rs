@@ -1,5 +1,5 @@
-//! Counts how often rare code paths run in the engine and in the replay of the log, so that a simulation can report the paths that it never
-//! reaches.
+//! Counts how often rare code paths run in the engine and in the replay of the log, so that a simulation can
+//! report the paths that it never reaches.
 
 use std::cell::Cell;
 
@@ -20,11 +20,13 @@ macro_rules! branches {
 }
 
 branches! {
-    /// A new member may vote, because the primary saw that member's process running before adding the member to the set.
+    /// A new member may vote, because the primary saw that member's process running before adding the member
+    /// to the set.
     AdmittedAsKnown,
     /// A replica that may have lost data votes again, because all other members have answered.
     Returned,
-    /// A replica's damaged log is complete again, because the replica has caught up to the last vote that it held before the damage.
+    /// A replica's damaged log is complete again, because the replica has caught up to the last vote that it
+    /// held before the damage.
     RelearnedAll,
     /// A new set or configuration starts after all its members have answered.
     BeganWithAll,
@@ -34,11 +36,13 @@ branches! {
     Vouched,
     /// A replica does not start a new set, because a member of another set has contacted it.
     FoundingRefused,
-    /// A replica that may have lost data does not vote yet, because too many other members may have lost data too.
+    /// A replica that may have lost data does not vote yet, because too many other members may have lost data
+    /// too.
     TooFewSound,
     /// A replica that may have lost data waits until a change of members is decided.
     AwaitedChange,
-    /// A replica that may have lost data queries the other members again, because their replies may predate a second member's data loss.
+    /// A replica that may have lost data queries the other members again, because their replies may predate a
+    /// second member's data loss.
     AskedAgain,
     /// A duplicate of a vote arrives after later votes from the same primary.
     LateVote,
@@ -46,13 +50,14 @@ branches! {
     ValuesReplaced,
     /// A secondary commits its newest vote, because an answer from the primary says that the vote is chosen.
     ChosenByAnswer,
-    /// A replica continues to catch up although a re-proposed vote is missing from the log of the member that it fetches from.
+    /// A replica continues to catch up although a re-proposed vote is missing from the log of the member that
+    /// it fetches from.
     LearnedOverReproposal,
-    /// A replica that catches up from another member needs that member's checkpoint, because that member's log does not show which votes
-    /// were committed.
+    /// A replica that catches up from another member needs that member's checkpoint, because that member's
+    /// log does not show which votes were committed.
     LearnedOverCheckpoint,
-    /// While catching up, a replica fetches a vote with a higher ballot than its newest local vote. It logs a filler vote between the two,
-    /// to keep its log in order.
+    /// While catching up, a replica fetches a vote with a higher ballot than its newest local vote. It logs a
+    /// filler vote between the two, to keep its log in order.
     SyntheticVote,
     /// At startup, a replica finds that the logs are missing, or end before its own checkpoint.
     LogsMissing,
@@ -60,7 +65,8 @@ branches! {
     Shortfall,
     /// At startup, a replica sets a damaged log aside.
     LogRepaired,
-    /// At startup, a replica finds a gap in its logs. A checkpoint covers the missing decrees, but that checkpoint is unusable.
+    /// At startup, a replica finds a gap in its logs. A checkpoint covers the missing decrees, but that
+    /// checkpoint is unusable.
     GapInLogs,
     /// At startup, a replica finds complete log records after a partly written record.
     RecordsAfterTorn,
@@ -90,11 +96,11 @@ branches! {
     ExecutionStalled,
     /// A primary throttles writes, because all secondaries lag too far behind to take over quickly.
     Throttled,
-    /// A primary starts an election with a higher ballot, to exceed the ballot that another member has promised. It remains the leader
-    /// meanwhile.
+    /// A primary starts an election with a higher ballot, to exceed the ballot that another member has
+    /// promised. It remains the leader meanwhile.
     Outbid,
-    /// A primary moves to a new ballot, because a member has restarted too often. To handle forwarded requests, the primary tracks each
-    /// member's restarts, but only a limited number per ballot.
+    /// A primary moves to a new ballot, because a member has restarted too often. To handle forwarded
+    /// requests, the primary tracks each member's restarts, but only a limited number per ballot.
     TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
@@ -106,9 +112,11 @@ branches! {
     SentAgain,
     /// A connection is replaced, because queries on it get no answer.
     Redialed,
-    /// A replica that may have lost data votes again, because a primary has committed later decrees without that replica.
+    /// A replica that may have lost data votes again, because a primary has committed later decrees without
+    /// that replica.
     AdmittedAsServed,
-    /// A member's directory turns out to be outdated: another member remembers that the directory once held more data.
+    /// A member's directory turns out to be outdated: another member remembers that the directory once held
+    /// more data.
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
@@ -118,7 +126,8 @@ branches! {
     LogWithdrawn,
     /// A secondary stops waiting for its turn to save, because an operator is waiting.
     SavedOutOfTurn,
-    /// A forwarded batch is queued again for the next primary, because the old primary gave up its leadership.
+    /// A forwarded batch is queued again for the next primary, because the old primary gave up its
+    /// leadership.
     ForwardTakenBack,
     /// The members of a set switch to a higher version of their service.
     VersionRaised,
@@ -126,7 +135,8 @@ branches! {
     StoppedForDifference,
     /// A replica stops serving, because its digest differs from the digest in the log.
     Refuted,
-    /// A replica with a newer build of the service waits, because a member with an older build computes a different digest.
+    /// A replica with a newer build of the service waits, because a member with an older build computes a
+    /// different digest.
     Disputed,
     /// A replica copies the state of the member that an operator has chosen.
     StateChosen,
@@ -136,7 +146,8 @@ branches! {
     SkipAgreed,
     /// A primary asks the secondaries to compute a digest in its place.
     DigestDelegated,
-    /// The primary has asked the secondaries to compute a digest in its place, and they have not agreed on the value.
+    /// The primary has asked the secondaries to compute a digest in its place, and they have not agreed on
+    /// the value.
     DelegationFailed,
     /// The application fails to compute a digest.
     DigestFailed,
@@ -151,7 +162,8 @@ thread_local! {
 }
 
 impl RareBranch {
-    /// A deprecated alias of `Returned`. Non-voting members need no branch of their own, because they rejoin a set like any other member.
+    /// A deprecated alias of `Returned`. Non-voting members need no branch of their own, because they rejoin
+    /// a set like any other member.
     #[deprecated(note = "use `RareBranch::Returned`")]
     #[expect(non_upper_case_globals, reason = "programs name it like a variant")]
     pub const FollowsWithoutVote: RareBranch = RareBranch::Returned;

@@ -2,11 +2,12 @@
 
 use std::fmt::{self, Display, Write};
 
-/// Displays a value on one line: line breaks become `\n` and `\r`. Other control characters, except the tab, become escapes such as
-/// `\u001b`.
+/// Displays a value on one line: line breaks become `\n` and `\r`. Other control characters, except the tab,
+/// become escapes such as `\u001b`.
 ///
-/// Member ids, host names and paths may contain any character. Code that writes lines for people applies `Escaped` to each whole line.
-/// Backslashes are not escaped, so escaping twice changes nothing, and JSON keeps its meaning.
+/// Member ids, host names and paths may contain any character. Code that writes lines for people applies
+/// `Escaped` to each whole line. Backslashes are not escaped, so escaping twice changes nothing, and JSON
+/// keeps its meaning.
 #[derive(Clone, Copy, Debug)]
 pub struct Escaped<T>(pub T);
 
@@ -34,8 +35,8 @@ impl<W: Write> Write for Escaper<W> {
     }
 }
 
-/// Whether `character` must be escaped. This applies to control characters, Unicode's line and paragraph separators, and the characters
-/// that reorder text.
+/// Whether `character` must be escaped. This applies to control characters, Unicode's line and paragraph
+/// separators, and the characters that reorder text.
 fn is_unsafe(character: char) -> bool {
     character.is_control() && character != '\t'
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -1,12 +1,15 @@
-//! The engine's representation of time. The engine reads no clock, so its caller passes the time in as a number.
+//! The engine's representation of time. The engine reads no clock, so its caller passes the time in as a
+//! number.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A time in microseconds, on the monotonic clock of the code that drives the engine. The engine itself never reads a clock.
+/// A time in microseconds, on the monotonic clock of the code that drives the engine. The engine itself never
+/// reads a clock.
 ///
-/// Until a replica receives its first vote after a start, the age of its newest vote is measured from time zero [XFER-8] [PROTO-117]. Zero
-/// must therefore lie well before the start of the replica. The legacy library uses the boot time of the host.
+/// Until a replica receives its first vote after a start, the age of its newest vote is measured from time
+/// zero [XFER-8] [PROTO-117]. Zero must therefore lie well before the start of the replica. The legacy
+/// library uses the boot time of the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);
 

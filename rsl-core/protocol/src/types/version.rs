@@ -10,7 +10,8 @@ pub enum ProtocolVersion {
     V1 = 1,
     /// Adds primary cookies to Vote and Prepare messages.
     V2 = 2,
-    /// Adds configuration numbers, reconfiguration votes, and checkpoint headers that contain the configuration.
+    /// Adds configuration numbers, reconfiguration votes, and checkpoint headers that contain the
+    /// configuration.
     V3 = 3,
     /// Adds 64-byte member ids, bootstrap, learn ports in member sets, and checksums of checkpoint blocks.
     V4 = 4,
@@ -57,7 +58,8 @@ impl ProtocolVersion {
         self >= ProtocolVersion::V2
     }
 
-    /// Whether messages carry a configuration number, and votes carry the reconfiguration flag (version 3 on).
+    /// Whether messages carry a configuration number, and votes carry the reconfiguration flag (version 3
+    /// on).
     #[must_use]
     pub fn has_configuration(self) -> bool {
         self >= ProtocolVersion::V3

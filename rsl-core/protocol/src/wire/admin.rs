@@ -1,5 +1,5 @@
-//! The requests of operators' tools, and their answers. A connection carries one request and one answer. Each consists
-//! of `RSLADMIN`, a length of four bytes, a byte for the kind, and the fields of that kind.
+//! The requests of operators' tools, and their answers. A connection carries one request and one answer. Each
+//! consists of `RSLADMIN`, a length of four bytes, a byte for the kind, and the fields of that kind.
 
 mod description;
 mod findings;
@@ -26,8 +26,8 @@ pub const MAX_LISTED: usize = 64;
 pub const MAX_REQUEST: u32 = 32 << 10;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
-/// The keep-alive bytes. The replica that serves a [`Request::Copy`] sends them while it has no data ready: before its answer, and between
-/// the pieces of the state.
+/// The keep-alive bytes. The replica that serves a [`Request::Copy`] sends them while it has no data ready:
+/// before its answer, and between the pieces of the state.
 pub const KEEP_ALIVE: [u8; 4] = [0xFF; 4];
 /// Member ids and member sets are encoded as in this protocol version.
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
@@ -36,7 +36,8 @@ const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
-    /// Asks for a [`Description`]. The request needs no permission, because the learn port serves the whole state anyway.
+    /// Asks for a [`Description`]. The request needs no permission, because the learn port serves the whole
+    /// state anyway.
     Describe,
     /// Changes the members. The reply is sent once the change is committed.
     Change {
@@ -51,24 +52,25 @@ pub enum Request {
     Checkpoint(Decree),
     /// Requests a backup: the newest checkpoint, or a copy of the application's state on disk.
     Backup,
-    /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that is not primary, or is the only
-    /// voter, saves the checkpoint itself.
+    /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that
+    /// is not primary, or is the only voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
-    /// Requests a copy of the application's state on disk. The replica must have applied the given decree. Like fetching a checkpoint, this
-    /// needs no permission.
+    /// Requests a copy of the application's state on disk. The replica must have applied the given decree.
+    /// Like fetching a checkpoint, this needs no permission.
     State(Decree),
-    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like those
-    /// requests, with two more fields that earlier releases ignore.
+    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like
+    /// those requests, with two more fields that earlier releases ignore.
     Copy {
         /// The decree that the copied state must include, as in `Request::State`. `None` requests a backup.
         at_least: Option<Decree>,
         /// The longest time for which the serving replica may send nothing, in milliseconds.
         pause_ms: u32,
-        /// True if another member is already preparing the same copy for the requester. A primary then refuses the request rather than
-        /// pause its execution.
+        /// True if another member is already preparing the same copy for the requester. A primary then
+        /// refuses the request rather than pause its execution.
         is_spare: bool,
     },
-    /// A [`Copy`](Request::Copy) that also names the identity of the requester's set. A replica of another set refuses the request [V7-45].
+    /// A [`Copy`](Request::Copy) that also names the identity of the requester's set. A replica of another
+    /// set refuses the request [V7-45].
     CopyWithin {
         /// The identity of the set. It is encoded after the other fields.
         set: SetId,
@@ -79,31 +81,36 @@ pub enum Request {
         /// See the field `is_spare` of [`Copy`](Request::Copy).
         is_spare: bool,
     },
-    /// Asks for the replica's [`Findings`]. Like [`Describe`](Request::Describe), the request needs no permission.
+    /// Asks for the replica's [`Findings`]. Like [`Describe`](Request::Describe), the request needs no
+    /// permission.
     Findings,
     /// Tells the primary to ask all members for a digest of their state.
     Check,
     /// Discards the state of the receiver's application, and copies the state of the named member.
     TakeState(MemberId),
-    /// Declares the receiver's state to be the correct one. The declaration expires after a few seconds, so the tool repeats it until the
-    /// other members have copied that state.
+    /// Declares the receiver's state to be the correct one. The declaration expires after a few seconds, so
+    /// the tool repeats it until the other members have copied that state.
     ChooseState,
-    /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks show.
+    /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks
+    /// show.
     ResetTime,
-    /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has stored the request or
-    /// completed the change. If that takes more than a few seconds, the reply is [`Answer::Waits`], and the tool must retry.
+    /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has
+    /// stored the request or completed the change. If that takes more than a few seconds, the reply is
+    /// [`Answer::Waits`], and the tool must retry.
     Wish {
         /// What changes.
         edit: Edit,
         /// True if this is a retry. The earlier attempt may already have made the change.
         is_repeated: bool,
     },
-    /// Asks for the current and the requested members ([`Wanted`]). Like [`Describe`](Request::Describe), the request needs no permission.
+    /// Asks for the current and the requested members ([`Wanted`]). Like [`Describe`](Request::Describe), the
+    /// request needs no permission.
     Wanted,
-    /// Resumes a [`Copy`](Request::Copy) after the connection was reset. The value is the number of bytes of the answer to skip [XFER-55].
+    /// Resumes a [`Copy`](Request::Copy) after the connection was reset. The value is the number of bytes of
+    /// the answer to skip [XFER-55].
     Resume(u64),
-    /// Requests the application's present state for a backup, whether or not it has matched a digest. The value
-    /// is like the field `pause_ms` of [`Copy`](Request::Copy) [XFER-57].
+    /// Requests the application's present state for a backup, whether or not it has matched a digest. The
+    /// value is like the field `pause_ms` of [`Copy`](Request::Copy) [XFER-57].
     UncheckedBackup(u32),
     /// Asks how many bytes of checkpoints the replica has written since it started. Needs no permission.
     WrittenBytes,
@@ -132,11 +139,13 @@ pub enum Edit {
     Remove(MemberId),
     /// Takes away a member's right to vote.
     Demote(MemberId),
-    /// Changes a member's address to the address in the given `Node`. Whether the member votes does not change.
+    /// Changes a member's address to the address in the given `Node`. Whether the member votes does not
+    /// change.
     Move(Node),
     /// Replaces the members with this list.
     Set(Vec<Node>),
-    /// Ends an unfinished change, and returns to the members from before that change. Only a [`Request::Wish`] can carry this edit.
+    /// Ends an unfinished change, and returns to the members from before that change. Only a
+    /// [`Request::Wish`] can carry this edit.
     Cancel,
 }
 
@@ -156,11 +165,12 @@ pub enum Answer {
     File(u64),
     /// The answer to [`Request::WrittenBytes`].
     WrittenBytes(u64),
-    /// Announces a copy of the state as of this decree. The state follows this answer in chunks, each with a length and a checksum. The
-    /// other two fields are the state's configuration number and members.
+    /// Announces a copy of the state as of this decree. The state follows this answer in chunks, each with a
+    /// length and a checksum. The other two fields are the state's configuration number and members.
     State(Decree, u32, MemberSet),
-    /// Like [`State`](Answer::State), for a store that a newer build changed before a rollback. The last field is the version of that
-    /// build. It is appended to the encoding of `State`, so earlier releases ignore it.
+    /// Like [`State`](Answer::State), for a store that a newer build changed before a rollback. The last
+    /// field is the version of that build. It is appended to the encoding of `State`, so earlier releases
+    /// ignore it.
     RolledBackState(Decree, u32, MemberSet, u32),
     /// The answer to [`Request::Findings`].
     Findings(Box<Findings>),
@@ -301,8 +311,8 @@ impl Edit {
 }
 
 impl Request {
-    /// Builds a [`Copy`](Request::Copy) that asks for a keep-alive every quarter of `receive_timeout`, so that three keep-alives in a row
-    /// can be late without causing a timeout.
+    /// Builds a [`Copy`](Request::Copy) that asks for a keep-alive every quarter of `receive_timeout`, so
+    /// that three keep-alives in a row can be late without causing a timeout.
     #[must_use]
     pub fn copy(at_least: Option<Decree>, receive_timeout: Duration, is_spare: bool) -> Request {
         Request::Copy {
@@ -312,7 +322,8 @@ impl Request {
         }
     }
 
-    /// Turns a request to copy a state into a `CopyWithin`, if `set` is given. Other requests are returned unchanged.
+    /// Turns a request to copy a state into a `CopyWithin`, if `set` is given. Other requests are returned
+    /// unchanged.
     #[must_use]
     pub fn within(self, set: Option<SetId>) -> Request {
         match (self, set) {
@@ -481,7 +492,8 @@ impl Answer {
         }
     }
 
-    /// Decodes an answer. `bytes` has the length that [`size`] has returned. Fields that later releases append are ignored.
+    /// Decodes an answer. `bytes` has the length that [`size`] has returned. Fields that later releases
+    /// append are ignored.
     ///
     /// # Errors
     /// If the answer is malformed, or of an unknown kind.

@@ -1,5 +1,6 @@
-//! The announcement, a trailer that a replica appends to its status messages and `Join` messages. It gives the sender's version, process,
-//! directory, set and addresses. Legacy replicas ignore the trailer [PROTO-32].
+//! The announcement, a trailer that a replica appends to its status messages and `Join` messages. It gives
+//! the sender's version, process, directory, set and addresses. Legacy replicas ignore the
+//! trailer [PROTO-32].
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;
@@ -13,8 +14,9 @@ use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, Set
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
-/// The magic bytes before the `Statement`, which describes the sender's configuration and history. The `Statement` is placed after the
-/// trailer's checksum, because earlier releases would mistake extra bytes inside the trailer for a `LaneAddress`.
+/// The magic bytes before the `Statement`, which describes the sender's configuration and history. The
+/// `Statement` is placed after the trailer's checksum, because earlier releases would mistake extra bytes
+/// inside the trailer for a `LaneAddress`.
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
@@ -24,10 +26,11 @@ const PASSED: u16 = 8;
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
-/// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so earlier releases cannot confuse
-/// the two.
+/// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so
+/// earlier releases cannot confuse the two.
 const VOTING_STATUS: u16 = 16;
-/// Encodes `VotingStatus::InDoubt`, which means that the member may not vote. The value takes the place of the field `generation`.
+/// Encodes `VotingStatus::InDoubt`, which means that the member may not vote. The value takes the place of
+/// the field `generation`.
 const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
 const MAX_SIZE: u16 = 1024;
@@ -36,7 +39,8 @@ const PRIMARY: u32 = 1;
 /// The position of the message length in the header.
 const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 
-/// What a replica announces about itself after the fields of a StatusQuery, a StatusResponse or a Join [V7-1].
+/// What a replica announces about itself after the fields of a StatusQuery, a StatusResponse or a
+/// Join [V7-1].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Announcement {
@@ -44,8 +48,8 @@ pub struct Announcement {
     pub highest_version: u16,
     /// The sender's features, one bit each, up to bit 31.
     pub features: u64,
-    /// The maximum length of a vote that the sender accepts. It is encoded in the upper 32 bits of the features. Earlier releases do not
-    /// send it.
+    /// The maximum length of a vote that the sender accepts. It is encoded in the upper 32 bits of the
+    /// features. Earlier releases do not send it.
     pub max_vote_len: Option<NonZeroU32>,
     /// A random number that identifies the process.
     pub incarnation: u64,
@@ -59,40 +63,47 @@ pub struct Announcement {
     pub rsl_port: u16,
     /// The port on which the sender serves its log.
     pub learn_port: u16,
-    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Only earlier releases read this field.
+    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Only earlier
+    /// releases read this field.
     pub passed: Option<Decree>,
-    /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on this connection.
+    /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on
+    /// this connection.
     pub lane: Option<LaneAddress>,
-    /// Whether the sender may vote. Earlier releases do not send this field, and do not understand [`Summary`](super::Named::Summary)
-    /// messages either.
+    /// Whether the sender may vote. Earlier releases do not send this field, and do not understand
+    /// [`Summary`](super::Named::Summary) messages either.
     pub voting_status: Option<VotingStatus>,
-    /// The sender's configuration, and hashes of its committed history. Earlier releases do not send this field.
+    /// The sender's configuration, and hashes of its committed history. Earlier releases do not send this
+    /// field.
     pub statement: Option<Statement>,
-    /// Further facts about the sender, which are sent only if `statement` is present. Releases before 1.2.0 do not send them.
+    /// Further facts about the sender, which are sent only if `statement` is present. Releases before 1.2.0
+    /// do not send them.
     pub supplement: Option<Supplement>,
 }
 
-/// A member's report of whether it may vote. The other members check the report against what they remember of that member [V7-46].
+/// A member's report of whether it may vote. The other members check the report against what they remember of
+/// that member [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VotingStatus {
     /// The member's directory is new or may have lost data, and the member knows that.
     InDoubt,
     /// The member may vote.
     Sound {
-        /// The generation of the member's directory: a counter that rises whenever the member regains its right to vote.
+        /// The generation of the member's directory: a counter that rises whenever the member regains its
+        /// right to vote.
         generation: u64,
         /// The newest decree in the directory when this process started.
         began_with: Decree,
     },
 }
 
-/// The address of one end of a lane, which is an additional, faster connection between two replicas. The other end needs the address to
-/// connect. Each kind of lane has its own format.
+/// The address of one end of a lane, which is an additional, faster connection between two replicas. The
+/// other end needs the address to connect. Each kind of lane has its own format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneAddress(pub [u8; LANE as usize]);
 
 impl Announcement {
-    /// A copy of this announcement with the fields that vary from message to message: a chosen decree, and the sender's `LaneAddress`.
+    /// A copy of this announcement with the fields that vary from message to message: a chosen decree, and
+    /// the sender's `LaneAddress`.
     #[must_use]
     pub const fn with(self, passed: Option<Decree>, lane: Option<LaneAddress>) -> Announcement {
         Announcement { passed, lane, ..self }
@@ -100,21 +111,24 @@ impl Announcement {
 
     /// The feature bit of replicas that know votes with a [`Link`](super::Link).
     pub const LINKS: u64 = 1;
-    /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress), which are additional, faster connections.
+    /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress), which are additional,
+    /// faster connections.
     pub const LANES: u64 = 2;
     /// The feature bit of replicas that accept a trunk as an additional connection (a lane) [V7-28].
     pub const TRUNKS: u64 = 4;
-    /// The feature bit for three capabilities: non-voting members, leadership transfer, and describing the set on the learn port.
+    /// The feature bit for three capabilities: non-voting members, leadership transfer, and describing the
+    /// set on the learn port.
     pub const OPERATIONS: u64 = 8;
-    /// The feature bit of replicas that send and understand [receipts](super::Named::Receipt), which confirm that a long message is still
-    /// arriving.
+    /// The feature bit of replicas that send and understand [receipts](super::Named::Receipt), which confirm
+    /// that a long message is still arriving.
     pub const RECEIPTS: u64 = 16;
-    /// The feature bit of replicas that understand [`MemberNote`](super::Named::MemberNote) messages, which coordinate a change of the
-    /// members.
+    /// The feature bit of replicas that understand [`MemberNote`](super::Named::MemberNote) messages, which
+    /// coordinate a change of the members.
     pub const WISHES: u64 = 32;
     /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
     pub const KEYS: u64 = 64;
-    /// The feature bit of replicas whose `Replicated` understands command positions that also say which set's history they belong to.
+    /// The feature bit of replicas whose `Replicated` understands command positions that also say which set's
+    /// history they belong to.
     pub const NAMED_POSITIONS: u64 = 128;
     /// The feature bit of replicas whose `Replicated` reads idempotency keys with the hash of a request.
     pub const REQUEST_HASHES: u64 = 256;
@@ -154,7 +168,8 @@ impl Announcement {
         message.traits().has_announcement && !message.header().member.is_empty()
     }
 
-    /// Returns the primary's newest vote if `message` is a status reply in which the primary reports that vote as committed.
+    /// Returns the primary's newest vote if `message` is a status reply in which the primary reports that
+    /// vote as committed.
     #[deprecated(
         note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
     )]
@@ -304,7 +319,8 @@ impl Message {
     }
 }
 
-/// Appends 101 bytes that encode what a replica knows about the identity of its set. The file `identity.dat` uses the same encoding.
+/// Appends 101 bytes that encode what a replica knows about the identity of its set. The file `identity.dat`
+/// uses the same encoding.
 pub(crate) fn put_claim(claim: &SetClaim, out: &mut BytesMut) {
     let bytes = |set: Option<SetId>| set.map_or([0; 16], SetId::to_bytes);
     out.put_slice(&bytes(claim.settled));

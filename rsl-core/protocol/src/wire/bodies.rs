@@ -1,5 +1,5 @@
-//! The bodies of parcels, which are messages that only this library knows. Fields travel in the order in which they are declared; a new
-//! field is an `Option` at the end [V7-31].
+//! The bodies of parcels, which are messages that only this library knows. Fields travel in the order in
+//! which they are declared; a new field is an `Option` at the end [V7-31].
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use super::{Checked, Obstacle, Refusal, Statement};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 bodies! {
-    /// The message that a primary sends, several times per election delay, to each secondary that has asked for heartbeats.
+    /// The message that a primary sends, several times per election delay, to each secondary that has asked
+    /// for heartbeats.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Heartbeat {
@@ -20,8 +21,8 @@ bodies! {
         pub accepted: Decree,
         /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
         pub chosen: Decree,
-        /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field is 0 until this primary's first
-        /// vote is chosen.
+        /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field
+        /// is 0 until this primary's first vote is chosen.
         pub fence: Decree,
         /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
         pub asks_for_lease: bool,
@@ -35,7 +36,8 @@ bodies! {
     pub struct HeartbeatResponse {
         /// The `at` of the heartbeat that this message answers.
         pub at: Instant,
-        /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no further vote. Otherwise it is 0.
+        /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no
+        /// further vote. Otherwise it is 0.
         pub durable_decree: Decree,
         /// For this long, the secondary promises not to help elect another primary.
         pub lease: Duration,
@@ -76,72 +78,83 @@ bodies! {
         pub batches: Vec<(BatchId, u32)>,
     }
 
-    /// A periodic update of a member's configuration and history hashes, which also says how far the member's log reaches. The member sends
-    /// a summary about once a second while its log grows.
+    /// A periodic update of a member's configuration and history hashes, which also says how far the member's
+    /// log reaches. The member sends a summary about once a second while its log grows.
     #[non_exhaustive]
     pub struct Summary {
         /// The random id of the member's process, as in `Announcement::incarnation`.
         pub incarnation: u64,
-        /// The generation of the member's directory: a counter that rises whenever the member regains its right to vote [V7-46].
+        /// The generation of the member's directory: a counter that rises whenever the member regains its
+        /// right to vote [V7-46].
         pub generation: u64,
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
-        /// Hashes of the member's committed history, taken at several decrees of its current configuration, in ascending order. They are
-        /// sent for the benefit of earlier releases, which cannot read `statement`.
+        /// Hashes of the member's committed history, taken at several decrees of its current configuration,
+        /// in ascending order. They are sent for the benefit of earlier releases, which cannot read
+        /// `statement`.
         pub checksums: Vec<(Decree, u64)>,
-        /// If not 0, the member's files were deleted, and it needs to copy a checkpoint at this decree or later.
+        /// If not 0, the member's files were deleted, and it needs to copy a checkpoint at this decree or
+        /// later.
         pub wants_checkpoint: Decree,
         /// The address at which clients reach the member's service.
         pub client_address: Option<Bytes>,
         /// The member's configuration, and hashes of its committed log entries.
         pub statement: Option<Statement>,
-        /// The ballot of the member's newest durable entry, encoded as a sortable number (its [rank](super::Reach::rank)).
+        /// The ballot of the member's newest durable entry, encoded as a sortable number (its
+        /// [rank](super::Reach::rank)).
         pub ballot: Option<u64>,
     }
 
-    /// What the members tell each other several times a second while an operator wants to change the members [V7-56].
+    /// What the members tell each other several times a second while an operator wants to change the
+    /// members [V7-56].
     #[non_exhaustive]
     pub struct MemberNote {
         /// The number of the sender's configuration. The other fields refer to that configuration.
         pub configuration: u32,
         /// True if the sender may vote, and has applied nearly all committed entries.
         pub is_ready: bool,
-        /// True if the sender requests `MemberNote` messages in return, because one of its callers is waiting for a membership change.
+        /// True if the sender requests `MemberNote` messages in return, because one of its callers is waiting
+        /// for a membership change.
         pub is_asking: bool,
-        /// The member list that a caller has requested through the sending replica. This field is sent to the primary.
+        /// The member list that a caller has requested through the sending replica. This field is sent to the
+        /// primary.
         pub offer: Option<WishOffer>,
         /// Sent by the primary: what the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
-        /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is already stored in the
-        /// configuration.
+        /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is
+        /// already stored in the configuration.
         pub obstacle_of: Option<MemberId>,
         /// Which `MemberNote` messages the sender has received. Release 1.1.0 does not send this field.
         pub echo: Option<Echo>,
     }
 
-    /// The part of a `MemberNote` that acknowledges such messages from the other members. No field can be added, because this struct is
-    /// embedded in another message body.
+    /// The part of a `MemberNote` that acknowledges such messages from the other members. No field can be
+    /// added, because this struct is embedded in another message body.
     pub struct Echo {
-        /// The sequence number of this `MemberNote`. Each process starts at a random number, and counts up by one.
+        /// The sequence number of this `MemberNote`. Each process starts at a random number, and counts up by
+        /// one.
         pub round: u64,
         /// The owner of the ballot that the sender has promised.
         pub promised: MemberId,
-        /// True if the sender does not need to copy the application's state from another member, for example because it already has that
-        /// state.
+        /// True if the sender does not need to copy the application's state from another member, for example
+        /// because it already has that state.
         pub has_state: bool,
-        /// The members from which the sender receives `MemberNote` messages, each with the last `round` received.
+        /// The members from which the sender receives `MemberNote` messages, each with the last `round`
+        /// received.
         pub heard: Vec<(MemberId, u64)>,
-        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A confirmation means that, ever since
-        /// the confirmed message, a majority has followed the primary in this configuration and no change has been in progress. Only the
-        /// primary fills this list.
+        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A
+        /// confirmation means that, ever since the confirmed message, a majority has followed the primary in
+        /// this configuration and no change has been in progress. Only the primary fills this list.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
-    /// A caller's request for a new list of members. No field can be added, because this struct is embedded in another message body.
+    /// A caller's request for a new list of members. No field can be added, because this struct is embedded
+    /// in another message body.
     pub struct WishOffer {
         /// The requested members, with the application's configuration cookie.
         pub members: MemberSet,
-        /// If true, the primary stores the requested list in the configuration even if no majority of the new voters is available.
+        /// If true, the primary stores the requested list in the configuration even if no majority of the new
+        /// voters is available.
         pub is_patient: bool,
         /// If true, the change is carried out even if no majority of the new voters is available.
         pub is_forced: bool,
@@ -162,27 +175,30 @@ bodies! {
         pub version: u32,
         /// The sender's wall clock, in microseconds since 1970.
         pub clock: u64,
-        /// The latest time that the clocks of a majority have reached. It is 0 unless the sender is in contact with a majority.
+        /// The latest time that the clocks of a majority have reached. It is 0 unless the sender is in
+        /// contact with a majority.
         pub majority_clock: u64,
-        /// Pairs of a decree and the sender's running checksum of the application's answers up to that decree, in ascending order.
+        /// Pairs of a decree and the sender's running checksum of the application's answers up to that
+        /// decree, in ascending order.
         pub answers: Vec<(Decree, u64)>,
-        /// Running checksums of the application's answers, one per command. They cover a few commands around the point where the answers of
-        /// the sender and the receiver first differ.
+        /// Running checksums of the application's answers, one per command. They cover a few commands around
+        /// the point where the answers of the sender and the receiver first differ.
         pub command_checksums: Vec<(CommandPosition, u32)>,
         /// The newest digests of the sender's state, ordered by decree.
         pub digests: Vec<(Decree, u64)>,
         /// The commands that the members have agreed to skip.
         pub skips: Vec<CommandPosition>,
-        /// The command at which the sender has paused, while it waits for the members to agree to skip that command.
+        /// The command at which the sender has paused, while it waits for the members to agree to skip that
+        /// command.
         pub waits_to_skip: Option<CommandPosition>,
-        /// The last decree at which the sender's digest matched the digest in the log, or 0 if none has matched. `None` if the sender
-        /// computes no digests.
+        /// The last decree at which the sender's digest matched the digest in the log, or 0 if none has
+        /// matched. `None` if the sender computes no digests.
         pub reproduced: Option<Decree>,
-        /// Asks for a digest to be computed at a decree later than this one. At this decree, the sender took its newest checkpoint or
-        /// skipped a digest.
+        /// Asks for a digest to be computed at a decree later than this one. At this decree, the sender took
+        /// its newest checkpoint or skipped a digest.
         pub wants_digest_after: Option<Decree>,
-        /// The reason why the sender's last checkpoint failed. The failure occurred either in the application's `save` or while the saved
-        /// checkpoint was verified.
+        /// The reason why the sender's last checkpoint failed. The failure occurred either in the
+        /// application's `save` or while the saved checkpoint was verified.
         pub failed_proof: Option<Bytes>,
         /// What the sender knows about its state. Releases before 1.2.0 do not send this field.
         pub state: Option<StateReport>,
@@ -195,65 +211,72 @@ bodies! {
         pub failed_digest: Option<Bytes>,
     }
 
-    /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct lies in the middle of the
-    /// report [V7-58].
+    /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct
+    /// lies in the middle of the report [V7-58].
     pub struct StateReport {
         /// The service version that the whole set has agreed to use, as stored in the sender's state.
         pub set_version: u32,
-        /// The highest service version that has applied commands since the state was last verified against a digest in the log.
+        /// The highest service version that has applied commands since the state was last verified against a
+        /// digest in the log.
         pub applied_by: u32,
         /// The oldest service version whose digests are comparable with the sender's.
         pub digest_since: u32,
-        /// Identifies the algorithm with which a helper type of this library computes the digest for the application. It is 0 if no such
-        /// helper computes the digest.
+        /// Identifies the algorithm with which a helper type of this library computes the digest for the
+        /// application. It is 0 if no such helper computes the digest.
         pub digest_scheme: u32,
         /// The sender has a state, and nothing has been found wrong with that state.
         pub is_sound: bool,
         /// An operator has declared the sender's state the right one.
         pub is_chosen: bool,
-        /// The sender's log shows that the commands up to this decree are readable, so they need not be checked for fields that the
-        /// application does not know [V7-53].
+        /// The sender's log shows that the commands up to this decree are readable, so they need not be
+        /// checked for fields that the application does not know [V7-53].
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
-        /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead, so that release 1.1.0 does not see
-        /// the digests. See `ServiceReport::with_digests_moved`.
+        /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead, so
+        /// that release 1.1.0 does not see the digests. See `ServiceReport::with_digests_moved`.
         pub digests: Vec<(Decree, u64)>,
-        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, so that release 1.1.0 does not see the value.
+        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, so that release 1.1.0 does not
+        /// see the value.
         pub reproduced: Option<Decree>,
     }
 
-    /// Tells the receiver what the sender remembers of the receiver's data directory. If the sender refuses to work with the receiver, the
-    /// message also gives the reason [V7-27].
+    /// Tells the receiver what the sender remembers of the receiver's data directory. If the sender refuses
+    /// to work with the receiver, the message also gives the reason [V7-27].
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Reminder {
-        /// The random id of the receiver's process, copied from the announcement that this message replies to.
+        /// The random id of the receiver's process, copied from the announcement that this message replies
+        /// to.
         pub incarnation: u64,
         /// The highest directory generation that the receiver has announced (see `Summary::generation`).
         pub generation: u64,
-        /// A committed decree that the receiver is known to have stored while its directory had the generation number `generation`.
+        /// A committed decree that the receiver is known to have stored while its directory had the
+        /// generation number `generation`.
         pub held: Decree,
-        /// The reason why the sender refuses the receiver. `None` if the message only reports `generation` to a receiver whose directory is
-        /// new or may have lost data.
+        /// The reason why the sender refuses the receiver. `None` if the message only reports `generation` to
+        /// a receiver whose directory is new or may have lost data.
         pub refusal: Option<Refusal>,
-        /// The sender's configuration and history hashes. The hashes are taken at the same decrees as the receiver's hashes.
+        /// The sender's configuration and history hashes. The hashes are taken at the same decrees as the
+        /// receiver's hashes.
         pub statement: Option<Statement>,
-        /// The ballot that the receiver reported together with `held`, encoded as a sortable number (its [rank](super::Reach::rank)).
+        /// The ballot that the receiver reported together with `held`, encoded as a sortable number (its
+        /// [rank](super::Reach::rank)).
         pub ballot: Option<u64>,
-        /// Sent instead of `held` if the receiver reported the decree after its last restart. A receiver of an earlier release compares
-        /// `held` with the log that it had at startup. Given a later decree in `held`, it would wrongly conclude that its directory is a
-        /// stale copy.
+        /// Sent instead of `held` if the receiver reported the decree after its last restart. A receiver of
+        /// an earlier release compares `held` with the log that it had at startup. Given a later decree in
+        /// `held`, it would wrongly conclude that its directory is a stale copy.
         pub held_in_this_run: Option<Decree>,
-        /// True if the identity of the sender's set is not final yet, and the sender's history extends the receiver's history. Present only
-        /// if `refusal` is `OtherSet` [V7-48].
+        /// True if the identity of the sender's set is not final yet, and the sender's history extends the
+        /// receiver's history. Present only if `refusal` is `OtherSet` [V7-48].
         pub continues_history: Option<bool>,
     }
 }
 
 impl ServiceReport {
-    /// If `digest_scheme` is not 0, moves the digests into `state` to hide them from release 1.1.0. That release would compare them with
-    /// its own digests even if a different algorithm computed them. A second call moves the digests back.
+    /// If `digest_scheme` is not 0, moves the digests into `state` to hide them from release 1.1.0. That
+    /// release would compare them with its own digests even if a different algorithm computed them. A second
+    /// call moves the digests back.
     #[must_use]
     pub fn with_digests_moved(mut self) -> ServiceReport {
         if let Some(state) = self.state.as_mut().filter(|state| state.digest_scheme != 0) {

@@ -1,8 +1,8 @@
 //! The 64-bit checksum of packets, messages and checkpoint blocks.
 //!
-//! It is a reflected CRC-64 with an unusual polynomial, and the initial register is the polynomial itself [WIRE-53]. Let F(r, B) be the
-//! register after processing the bytes B from the initial value r. F is linear, so the checksum of A || B follows from the checksums of A
-//! and B alone; [`combine`] computes that.
+//! It is a reflected CRC-64 with an unusual polynomial, and the initial register is the polynomial
+//! itself [WIRE-53]. Let F(r, B) be the register after processing the bytes B from the initial value r. F is
+//! linear, so the checksum of A || B follows from the checksums of A and B alone; [`combine`] computes that.
 
 use std::sync::LazyLock;
 
@@ -27,8 +27,9 @@ pub fn checksum(bytes: &[u8]) -> u64 {
 /// The checksum of A || B from the checksum of A, the checksum of B and the length of B [WIRE-56].
 #[must_use]
 pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
-    // Let F(r, B) be the CRC register after processing the bytes B from the initial value r, and let P be `EMPTY`. Then F(a, B) = F(a xor
-    // P, zeroes) xor F(P, B), and each zero byte multiplies the register by x^8.
+    // Let F(r, B) be the CRC register after processing the bytes B from the initial value r, and let P be
+    // `EMPTY`. Then F(a, B) = F(a xor P, zeroes) xor F(P, B), and each zero byte multiplies the register by
+    // x^8.
     let mut zeroes = a ^ EMPTY;
     let mut rest = length_b;
     while rest > 0 {
@@ -51,12 +52,12 @@ static POWERS: [u64; 64] = {
     powers
 };
 
-/// Up to this input length, a table look-up is faster than setting up the vector instructions. Packet headers and typical answers are below
-/// this length.
+/// Up to this input length, a table look-up is faster than setting up the vector instructions. Packet headers
+/// and typical answers are below this length.
 const SHORT: usize = 24;
 
-/// `BYTES[k][b]` is the CRC register after the byte `b` and `k` zero bytes. So the eight look-ups for a 64-bit word are independent of each
-/// other.
+/// `BYTES[k][b]` is the CRC register after the byte `b` and `k` zero bytes. So the eight look-ups for a
+/// 64-bit word are independent of each other.
 static BYTES: [[u64; 256]; 8] = {
     let mut products = [[0; 256]; 8];
     let mut at = 0;
@@ -240,7 +241,8 @@ mod tests {
             prop_assert_eq!(digest.finalize(), whole);
         }
 
-        /// [WIRE-55] [WIRE-57]: the register is 0 after the stored checksum, and a leading 0x80 replaces the initial register.
+        /// [WIRE-55] [WIRE-57]: the register is 0 after the stored checksum, and a leading 0x80 replaces the
+        /// initial register.
         #[test]
         fn equivalent_forms_hold(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let sum = checksum(&bytes);

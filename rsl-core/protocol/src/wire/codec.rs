@@ -19,8 +19,8 @@ pub enum CookieLimit {
     OwnLog,
 }
 
-/// Reads fields from received bytes. Every read checks the bounds in 64 bits before it consumes bytes or allocates memory [HARD-5].
-/// Returned byte strings point into the input buffer, so nothing is copied.
+/// Reads fields from received bytes. Every read checks the bounds in 64 bits before it consumes bytes or
+/// allocates memory [HARD-5]. Returned byte strings point into the input buffer, so nothing is copied.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a Bytes,
@@ -127,8 +127,8 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(self.array(what)?))
     }
 
-    /// Reads a member id: a number in versions 1 to 3 [WIRE-64], otherwise 64 bytes. Only the bytes before the first NUL
-    /// count [WIRE-60] [WIRE-61].
+    /// Reads a member id: a number in versions 1 to 3 [WIRE-64], otherwise 64 bytes. Only the bytes before
+    /// the first NUL count [WIRE-60] [WIRE-61].
     ///
     /// # Errors
     /// If the bytes end early, or a 64-byte id contains no NUL.
@@ -147,7 +147,8 @@ impl<'a> Reader<'a> {
         Ok(Ballot::new(self.u32("ballot id")?, self.member_id(version)?))
     }
 
-    /// Reads a primary cookie, which is empty in version 1 [WIRE-69]. The cookie's length is checked first [HARD-7].
+    /// Reads a primary cookie, which is empty in version 1 [WIRE-69]. The cookie's length is checked
+    /// first [HARD-7].
     ///
     /// # Errors
     /// If the cookie is longer than the remaining bytes.
@@ -197,10 +198,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a member id: a number in versions 1 to 3 [WIRE-63], otherwise the text, padded with zeroes to 64 bytes [HARD-14].
+/// Appends a member id: a number in versions 1 to 3 [WIRE-63], otherwise the text, padded with zeroes to 64
+/// bytes [HARD-14].
 ///
 /// # Errors
-/// In versions 1 to 3, if the id is not a decimal number or has leading zeroes. A reader would decode a different id [WIRE-65] [HARD-13].
+/// In versions 1 to 3, if the id is not a decimal number or has leading zeroes. A reader would decode a
+/// different id [WIRE-65] [HARD-13].
 pub fn put_member_id(id: MemberId, version: ProtocolVersion, out: &mut BytesMut) -> Result<(), EncodeError> {
     if version.has_string_ids() {
         out.put_slice(id.as_bytes());

@@ -1,5 +1,5 @@
-//! Keeps the types that earlier releases exported for parcels (messages that only this library knows). They are now adapters over
-//! [`Named`].
+//! Keeps the types that earlier releases exported for parcels (messages that only this library knows). They
+//! are now adapters over [`Named`].
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::{BatchId, DecodeError, Header, Heartbeat, HeartbeatResponse, Named, Prepare, parcel};
 use crate::types::{Decree, Instant, ProtocolVersion};
 
-/// The contents of a parcel, a message that only this library knows. [`Named`] covers these messages and all others.
+/// The contents of a parcel, a message that only this library knows. [`Named`] covers these messages and all
+/// others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parcel {
     /// The primary is alive.
@@ -19,8 +20,8 @@ pub enum Parcel {
     Chosen(Decree),
     /// A batch of requests that a secondary forwards to the primary.
     Writes(BatchId, Vec<Bytes>),
-    /// The vote for this decree contains these batches of forwarded requests. Each batch is listed with the index of its first request in
-    /// the vote.
+    /// The vote for this decree contains these batches of forwarded requests. Each batch is listed with the
+    /// index of its first request in the vote.
     Placed(Decree, Vec<(BatchId, u32)>),
     /// The primary has already received this batch of forwarded requests, and all earlier batches.
     Repeated(BatchId),
@@ -37,8 +38,8 @@ pub struct Pulse {
     pub accepted: Decree,
     /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
     pub chosen: Decree,
-    /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field is 0 until this primary's first
-    /// vote is chosen.
+    /// An upper bound on the decrees at which a proposal of an earlier primary can be chosen. The field is 0
+    /// until this primary's first vote is chosen.
     pub fence: Decree,
     /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
     pub asks_for_lease: bool,
@@ -51,7 +52,8 @@ pub struct Pulse {
 pub struct Follows {
     /// The `at` of the heartbeat that this message answers.
     pub at: Instant,
-    /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no further vote. Otherwise it is 0.
+    /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no further
+    /// vote. Otherwise it is 0.
     pub rests_at: Decree,
     /// For this long, the secondary promises not to help elect another primary.
     pub lease: Duration,
@@ -68,8 +70,8 @@ impl Parcel {
         parcel::is_in(prepare)
     }
 
-    /// Decodes a parcel from the cookie of a Prepare. Returns the number of the primary's ballot, and the parcel. Fields that later
-    /// releases append are ignored.
+    /// Decodes a parcel from the cookie of a Prepare. Returns the number of the primary's ballot, and the
+    /// parcel. Fields that later releases append are ignored.
     ///
     /// # Errors
     /// If the parcel is malformed, or of a kind that this enum lacks.

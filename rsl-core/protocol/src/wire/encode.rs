@@ -12,17 +12,17 @@ use super::{
 };
 use crate::types::{Decree, Position};
 
-/// The checksum of an encoded message. It covers everything after the checksum field [WIRE-79]. `message` must end where the message ends.
-/// If `message` has at most 14 bytes, the checksum covers nothing.
+/// The checksum of an encoded message. It covers everything after the checksum field [WIRE-79]. `message`
+/// must end where the message ends. If `message` has at most 14 bytes, the checksum covers nothing.
 #[must_use]
 pub fn message_checksum(message: &[u8]) -> u64 {
     checksum(message.get(CHECKSUM_FROM..).unwrap_or_default())
 }
 
 impl Message {
-    /// Decodes a message with any id from 1 to 14 from the start of `bytes`. Only a vote has to be as long as its length field
-    /// says [WIRE-76] [WIRE-85]; for other messages, the decoder reads the fields and ignores any remaining bytes [WIRE-52]. The result
-    /// shares `bytes`. No checksum is verified [WIRE-81].
+    /// Decodes a message with any id from 1 to 14 from the start of `bytes`. Only a vote has to be as long as
+    /// its length field says [WIRE-76] [WIRE-85]; for other messages, the decoder reads the fields and
+    /// ignores any remaining bytes [WIRE-52]. The result shares `bytes`. No checksum is verified [WIRE-81].
     ///
     /// # Errors
     /// If the message is malformed. The caller should drop the message and keep the connection [WIRE-18].
@@ -60,8 +60,8 @@ impl Message {
         })
     }
 
-    /// Decodes the payload of a packet. A packet must not carry a request for the learn port, but it may have the additional message id
-    /// that only this library uses [WIRE-12] [V7-31].
+    /// Decodes the payload of a packet. A packet must not carry a request for the learn port, but it may have
+    /// the additional message id that only this library uses [WIRE-12] [V7-31].
     ///
     /// # Errors
     /// Those of [`Message::decode`], and if the message is a `FetchVotes` or a `FetchCheckpoint`.
@@ -100,8 +100,8 @@ impl Message {
         version.base_size() as u64 + body
     }
 
-    /// Encodes the message in the version of its header. A vote, alone or in a promise, keeps the bytes that it
-    /// arrived with [WIRE-62]. Every other message gets the value of `header.checksum`.
+    /// Encodes the message in the version of its header. A vote, alone or in a promise, keeps the bytes that
+    /// it arrived with [WIRE-62]. Every other message gets the value of `header.checksum`.
     ///
     /// # Errors
     /// If that version cannot encode an id [HARD-13], or a length is too large.

@@ -27,7 +27,8 @@ pub enum DecodeError {
     /// The message has the wrong magic number [WIRE-76].
     #[error("bad magic {0:#010x}")]
     BadMagic(u32),
-    /// The length field is below the header size or, for a vote, above the number of bytes [WIRE-76] [WIRE-85].
+    /// The length field is below the header size or, for a vote, above the number of
+    /// bytes [WIRE-76] [WIRE-85].
     #[error("bad length field {0}")]
     BadLength(u32),
     /// A 64-byte member id without NUL [WIRE-60].

@@ -16,12 +16,13 @@ pub(super) const CHECKSUM_FIELD: std::ops::Range<usize> = 6..14;
 pub(super) const ID_FIELD: std::ops::Range<usize> = 18..20;
 /// The size of the first two fields, version and length.
 pub const PREFIX_SIZE: usize = 6;
-/// The version field of a vote with a [`Link`](super::Link) [V7-11]. The checksum does not cover this field, so the value is chosen so that
-/// no single bit flip turns it into a version from 1 to 6.
+/// The version field of a vote with a [`Link`](super::Link) [V7-11]. The checksum does not cover this field,
+/// so the value is chosen so that no single bit flip turns it into a version from 1 to 6.
 pub(super) const LINKED: u16 = 0x0700;
 
 impl Header {
-    /// The header as it would be after encoding and decoding: without the fields that its protocol version lacks [WIRE-111].
+    /// The header as it would be after encoding and decoding: without the fields that its protocol version
+    /// lacks [WIRE-111].
     #[must_use]
     pub fn as_read(&self) -> Header {
         let mut header = *self;
@@ -47,8 +48,8 @@ pub struct RawHeader {
 }
 
 impl RawHeader {
-    /// Reads the header at the start of `bytes`, which need not contain the rest of the message. Files are read
-    /// in this way: one page first, then as much as the length field says.
+    /// Reads the header at the start of `bytes`, which need not contain the rest of the message. Files are
+    /// read in this way: one page first, then as much as the length field says.
     ///
     /// # Errors
     /// If version, magic number or length are invalid, or an id has no terminator [WIRE-76].

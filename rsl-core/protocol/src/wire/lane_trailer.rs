@@ -1,5 +1,6 @@
-//! The trailer that sets up a lane (an additional, faster connection, such as RDMA) on the learn port. A replica that catches up offers a
-//! lane by appending the trailer to its request. The server accepts by sending a trailer of the same format before its answer.
+//! The trailer that sets up a lane (an additional, faster connection, such as RDMA) on the learn port. A
+//! replica that catches up offers a lane by appending the trailer to its request. The server accepts by
+//! sending a trailer of the same format before its answer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -21,15 +22,16 @@ pub fn lane_trailer(lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the trailer that holds the peer's address for a lane (an additional, faster connection). `None` if `bytes` is not such a
-/// trailer.
+/// Decodes the trailer that holds the peer's address for a lane (an additional, faster connection). `None` if
+/// `bytes` is not such a trailer.
 pub fn read_lane_trailer(bytes: &[u8]) -> Option<LaneAddress> {
     let (fields, sum) = bytes.first_chunk::<LANE_TRAILER>()?.split_at(LANE_TRAILER - 8);
     let address = fields.strip_prefix(MAGIC)?;
     (checksum(fields).to_le_bytes() == *sum).then(|| LaneAddress(*address.first_chunk().expect("32 bytes")))
 }
 
-/// Whether `bytes` could be the start of a trailer that holds a `LaneAddress`. No ordinary answer on the learn port starts in the same way.
+/// Whether `bytes` could be the start of a trailer that holds a `LaneAddress`. No ordinary answer on the
+/// learn port starts in the same way.
 pub fn may_be_lane_trailer(bytes: &[u8]) -> bool {
     bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic)
 }
@@ -43,7 +45,8 @@ pub fn offer_lane(request: &Bytes, lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// The address of the lane (an additional, faster connection) that the request `message` offers. `bytes` is the encoded request.
+/// The address of the lane (an additional, faster connection) that the request `message` offers. `bytes` is
+/// the encoded request.
 pub fn offered_lane(message: &Message, bytes: &[u8]) -> Option<LaneAddress> {
     read_lane_trailer(bytes.get(usize::try_from(message.encoded_len()).ok()?..)?)
 }

@@ -5,15 +5,15 @@ use crate::types::ProtocolVersion;
 
 /// The longest request that the learn port accepts. Requests need at most 172 bytes [HARD-17].
 pub const MAX_REQUEST: u32 = 4096;
-/// The longest StatusResponse that is accepted on a learn connection. An actual response takes at most 513 bytes, including the appended
-/// `Announcement` [HARD-17] [V7-1].
+/// The longest StatusResponse that is accepted on a learn connection. An actual response takes at most 513
+/// bytes, including the appended `Announcement` [HARD-17] [V7-1].
 pub const MAX_RESPONSE: u32 = 4096;
 
 /// The length of a message, from its first six bytes [WIRE-31] [WIRE-32].
 ///
 /// # Errors
-/// If the version does not exist, or if the length is below the header size of that version or above `limit`. The caller must then close
-/// the connection [HARD-17].
+/// If the version does not exist, or if the length is below the header size of that version or above `limit`.
+/// The caller must then close the connection [HARD-17].
 pub fn message_length(prefix: [u8; PREFIX_SIZE], limit: u32) -> Result<usize, DecodeError> {
     let [v0, v1, l0, l1, l2, l3] = prefix;
     let number = u16::from_le_bytes([v0, v1]);

@@ -63,7 +63,8 @@ impl MessageId {
     }
 }
 
-/// The values every message starts with [WIRE-74]. The message id and the length follow from the message itself.
+/// The values every message starts with [WIRE-74]. The message id and the length follow from the message
+/// itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The version that the message is encoded in.
@@ -79,7 +80,8 @@ pub struct Header {
     pub configuration: u32,
     /// The ballot.
     pub ballot: Ballot,
-    /// The vote payload: a number that the application attaches to acknowledgements of votes. 0 below version 6 [WIRE-78].
+    /// The vote payload: a number that the application attaches to acknowledgements of votes. 0 below version
+    /// 6 [WIRE-78].
     pub payload: u64,
 }
 
@@ -102,30 +104,33 @@ impl Header {
         Position::new(self.decree, self.ballot)
     }
 
-    /// Decodes the ballot of the sender's newest vote from the payload of a Prepare or status message. Returns the ballot number, and the
-    /// owner's index among the members sorted by id. Returns `None` unless that vote is linked (pipelined).
+    /// Decodes the ballot of the sender's newest vote from the payload of a Prepare or status message.
+    /// Returns the ballot number, and the owner's index among the members sorted by id. Returns `None` unless
+    /// that vote is linked (pipelined).
     #[must_use]
     pub fn linked_ballot(&self) -> Option<(u32, usize)> {
         let owner = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?.checked_sub(1)?;
         Some((u32::try_from(self.payload >> 32).ok()?, owner))
     }
 
-    /// Returns this header with a ballot encoded in its payload, for [`linked_ballot`](Self::linked_ballot) to decode. `owner` is the index
-    /// of the ballot's owner among the members, or `None` if the owner is not a member.
+    /// Returns this header with a ballot encoded in its payload, for [`linked_ballot`](Self::linked_ballot)
+    /// to decode. `owner` is the index of the ballot's owner among the members, or `None` if the owner is not
+    /// a member.
     #[must_use]
     pub fn with_linked_ballot(self, number: u32, owner: Option<usize>) -> Header {
         Header { payload: (u64::from(number) << 32) | owner.map_or(0, |index| index as u64 + 1), ..self }
     }
 }
 
-/// A byte string that the application supplies when its replica tries to become primary. From version 2 on, the replica attaches it to its
-/// Prepare and its votes [WIRE-69].
+/// A byte string that the application supplies when its replica tries to become primary. From version 2 on,
+/// the replica attaches it to its Prepare and its votes [WIRE-69].
 pub type PrimaryCookie = Bytes;
 
 /// A candidate's Prepare [WIRE-90].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepare {
-    /// The header holds the decree of the candidate's newest accepted vote, and the ballot for which the candidate requests promises.
+    /// The header holds the decree of the candidate's newest accepted vote, and the ballot for which the
+    /// candidate requests promises.
     pub header: Header,
     /// The candidate's primary cookie. Version 1 does not carry it.
     pub cookie: PrimaryCookie,
@@ -153,8 +158,8 @@ pub struct StatusResponse {
     pub log: LogRange,
     /// The highest ballot that the sender has promised; informational [WIRE-96].
     pub max_ballot: Ballot,
-    /// The number of the sender's role, from 0 (inactive) to 4 (initializing). Informational; a reader accepts
-    /// any value.
+    /// The number of the sender's role, from 0 (inactive) to 4 (initializing). Informational; a reader
+    /// accepts any value.
     pub state: u32,
 }
 
@@ -165,7 +170,8 @@ pub struct LogRange {
     pub min_decree_in_log: Decree,
     /// The decree of the replica's newest checkpoint, or 0 if it has none.
     pub checkpointed_decree: Decree,
-    /// The size of the newest checkpoint file in bytes. It is 0 if there is no checkpoint, or if the size is unknown.
+    /// The size of the newest checkpoint file in bytes. It is 0 if there is no checkpoint, or if the size is
+    /// unknown.
     pub checkpoint_size: u64,
 }
 
@@ -181,14 +187,15 @@ pub struct Join {
 }
 
 impl Join {
-    /// Returns the random id of the invited member's process, or 0 if the sender did not know that id before the membership change. The id
-    /// is sent in the checksum field [V7-29].
+    /// Returns the random id of the invited member's process, or 0 if the sender did not know that id before
+    /// the membership change. The id is sent in the checksum field [V7-29].
     #[must_use]
     pub const fn known_run(&self) -> u64 {
         self.header.checksum
     }
 
-    /// Returns this invitation with the random id of the invited member's process ([`known_run`](Self::known_run)) set to `run`.
+    /// Returns this invitation with the random id of the invited member's process
+    /// ([`known_run`](Self::known_run)) set to `run`.
     #[must_use]
     pub const fn with_known_run(self, run: u64) -> Join {
         Join { header: Header { checksum: run, ..self.header }, ..self }
@@ -204,7 +211,8 @@ pub struct Bootstrap {
     pub members: MemberSet,
 }
 
-/// A decoded message as legacy replicas see it. It serves as the envelope in which a [`Named`](super::Named) message is sent.
+/// A decoded message as legacy replicas see it. It serves as the envelope in which a [`Named`](super::Named)
+/// message is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Id 1.

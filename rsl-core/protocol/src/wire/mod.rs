@@ -21,7 +21,8 @@
 //! | `error.rs` | why decoding or encoding failed |
 //!
 //! A message starts with version (u16), length (u32), checksum (u64), magic (u32), id (u16), sender, decree,
-//! configuration number (version 3 on), ballot, payload (version 6); the body follows. All little-endian [WIRE-58].
+//! configuration number (version 3 on), ballot, payload (version 6); the body follows. All
+//! little-endian [WIRE-58].
 
 pub mod admin;
 mod announcement;

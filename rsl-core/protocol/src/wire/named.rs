@@ -1,25 +1,27 @@
 //! Gives every kind of message its own name, including the kinds that travel inside a legacy message.
 //!
-//! [`Message`] is the envelope: it has the fourteen ids that legacy replicas know, and our own messages travel inside some of them.
-//! `Named::from` opens an envelope, and `Message::from` packs one. Only this module knows how.
+//! [`Message`] is the envelope: it has the fourteen ids that legacy replicas know, and our own messages
+//! travel inside some of them. `Named::from` opens an envelope, and `Message::from` packs one. Only this
+//! module knows how.
 //!
 //! # How to add a message
 //!
-//! 1. Add a row to `parcels` below: the next free number, a name, a body and the properties. A number is never used twice.
+//! 1. Add a row to `parcels` below: the next free number, a name, a body and the properties. A number is
+//!    never used twice.
 //! 2. If the body is a new struct, declare it in `bodies.rs`.
 //! 3. Handle it where the compiler asks, and add it to `wire/tests/named.rs` and to the table in
 //!    `docs/internals/PROTOCOL.md`.
 //!
 //! Any member may send such a message to any other member, in every protocol version and configuration. With
-//! `is_answer`, it may also travel on the connection of the question. Its handler checks the sender. Legacy replicas
-//! and earlier releases drop its message id and keep the connection, so the sender must cope with silence. They also
-//! log each drop, so send a frequent message only to members whose [`Announcement`](super::Announcement) has a feature
-//! bit for it [V7-31].
+//! `is_answer`, it may also travel on the connection of the question. Its handler checks the sender. Legacy
+//! replicas and earlier releases drop its message id and keep the connection, so the sender must cope with
+//! silence. They also log each drop, so send a frequent message only to members whose
+//! [`Announcement`](super::Announcement) has a feature bit for it [V7-31].
 //!
 //! # How to add a field
 //!
-//! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they send. The other
-//! messages have a fixed layout: send a parcel beside them.
+//! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they
+//! send. The other messages have a fixed layout: send a parcel beside them.
 
 use super::bodies::{
     BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
@@ -42,8 +44,8 @@ macro_rules! messages {
     ) => {
         /// A message, named for its meaning and not for the legacy message (the envelope) that carries it.
         ///
-        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) transmits neither `header.decree` nor
-        /// `header.ballot.member`. So the receiver compares ballots by `ballot.id` alone.
+        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) transmits neither
+        /// `header.decree` nor `header.ballot.member`. So the receiver compares ballots by `ballot.id` alone.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Named {
@@ -81,8 +83,8 @@ macro_rules! messages {
         }
 
         impl Message {
-            /// The kind of message that this legacy message carries. The body is not read, so a malformed message may later be decoded as
-            /// [`Named::Unknown`] instead.
+            /// The kind of message that this legacy message carries. The body is not read, so a malformed
+            /// message may later be decoded as [`Named::Unknown`] instead.
             #[must_use]
             #[inline]
             pub fn kind(&self) -> Kind {
@@ -185,8 +187,8 @@ macro_rules! messages {
                         Message::StatusQuery(Header { checksum: u64::from_le_bytes(*$marker), ..header })
                     })*
                     $(Named::$parcel(header, body) => parcel::pack(&header, $number, &body),)*
-                    // Clear the ballot, so that the reply never counts towards a majority, even if the primary does not support non-voting
-                    // members.
+                    // Clear the ballot, so that the reply never counts towards a majority, even if the
+                    // primary does not support non-voting members.
                     Named::VoteLearned(header) => Message::VoteAccepted(Header { ballot: Ballot::EMPTY, ..header }),
                     Named::ReadIndexQuery(header, number) => numbered::Numbered::Read(number).pack(header),
                     Named::Inquiry(header, number) => numbered::Numbered::Inquiry(number).pack(header),
@@ -216,10 +218,12 @@ messages! {
         JoinRequest(Header),
         Bootstrap(Bootstrap),
     }
-    // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum field. No replica verifies the
-    // checksum of a status query, so a legacy replica answers a signal like any other query [WIRE-81] [V7-30].
+    // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum
+    // field. No replica verifies the checksum of a status query, so a legacy replica answers a signal like
+    // any other query [WIRE-81] [V7-30].
     signals {
-        /// The primary or candidate asks the other members to postpone elections while a long message is in transit.
+        /// The primary or candidate asks the other members to postpone elections while a long message is in
+        /// transit.
         b"RSLbusy " => Busy,
         /// The primary asks the receiver to start an election (Raft's TimeoutNow).
         b"RSLtake " => TakeOver,
@@ -232,7 +236,8 @@ messages! {
     }
     // Parcels are messages with a body that only this library knows. `parcel.rs` encodes them.
     parcels {
-        /// Tells a secondary that the primary is alive. Unlike an empty vote, a heartbeat needs no disk write.
+        /// Tells a secondary that the primary is alive. Unlike an empty vote, a heartbeat needs no disk
+        /// write.
         1 => Heartbeat(Heartbeat): PARCEL,
         /// A secondary follows the primary, and may grant it a lease.
         2 => HeartbeatResponse(HeartbeatResponse): PARCEL,
@@ -246,16 +251,18 @@ messages! {
         6 => ForwardRepeated(BatchId): PARCEL,
         /// The primary has no room for this batch of forwarded requests, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
-        /// Confirms that a long message between the two members is still arriving. The sender of the long message cannot see that itself
-        /// once the bytes are in network buffers.
+        /// Confirms that a long message between the two members is still arriving. The sender of the long
+        /// message cannot see that itself once the bytes are in network buffers.
         8 => Receipt(()): PARCEL,
-        /// A periodic update of the sender's configuration and history hashes, which also says how far the sender's log reaches.
+        /// A periodic update of the sender's configuration and history hashes, which also says how far the
+        /// sender's log reaches.
         9 => Summary(Summary): PARCEL,
-        /// Tells the receiver what the sender remembers of the receiver's directory. It is sent if the sender refuses to work with the
-        /// receiver, or if that directory is new or may have lost data.
+        /// Tells the receiver what the sender remembers of the receiver's directory. It is sent if the sender
+        /// refuses to work with the receiver, or if that directory is new or may have lost data.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary is stepping down, and reports which forwarded batches it has not proposed. The list holds one batch id for each
-        /// process lifetime of the receiver. No later batch from the same process has been proposed.
+        /// The primary is stepping down, and reports which forwarded batches it has not proposed. The list
+        /// holds one batch id for each process lifetime of the receiver. No later batch from the same process
+        /// has been proposed.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,
@@ -263,23 +270,27 @@ messages! {
         13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
         /// Reports the sender's progress in a change of the members that an operator has requested.
         14 => MemberNote(MemberNote): PARCEL,
-        /// The primary is about to give up its leadership, and the named member should start the first election.
+        /// The primary is about to give up its leadership, and the named member should start the first
+        /// election.
         15 => Successor(MemberId): PARCEL,
     }
     others {
-        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message does not count towards a
-        /// majority, and its ballot is not transmitted.
+        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The
+        /// message does not count towards a majority, and its ballot is not transmitted.
         VoteLearned(Header): MessageId::VoteAccepted.traits(),
         /// Asks which decree a consistent read must wait for. The response repeats the query's number.
         ReadIndexQuery(Header, u64): PROMPT_QUERY,
-        /// The answer to a `ReadIndexQuery`. It reports the sender's newest durable vote, for a consistent read.
+        /// The answer to a `ReadIndexQuery`. It reports the sender's newest durable vote, for a consistent
+        /// read.
         ReadIndexResponse(ReadIndexResponse): MessageId::StatusResponse.traits(),
-        /// Asks a member for its newest vote and promise, and whether it may have lost data. The response repeats the query's number.
+        /// Asks a member for its newest vote and promise, and whether it may have lost data. The response
+        /// repeats the query's number.
         Inquiry(Header, u64): PROMPT_QUERY,
-        /// The answer to an `Inquiry`. It reports the sender's newest vote and promise, and whether the sender may have lost data.
+        /// The answer to an `Inquiry`. It reports the sender's newest vote and promise, and whether the
+        /// sender may have lost data.
         InquiryResponse(InquiryResponse): INQUIRY_RESPONSE,
-        /// A message of this library that is malformed or comes from a later release. It is left in the Prepare that carried it, and the
-        /// receiver drops it.
+        /// A message of this library that is malformed or comes from a later release. It is left in the
+        /// Prepare that carried it, and the receiver drops it.
         Unknown(Prepare): PARCEL,
     }
 }

@@ -1,19 +1,22 @@
-//! Anonymous status queries. The decree field of such a query holds a query number, which the answer repeats [V7-29].
+//! Anonymous status queries. The decree field of such a query holds a query number, which the answer
+//! repeats [V7-29].
 //!
-//! The query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer it like any other
-//! query. Only this library sends such queries, so the answer may say more than an ordinary `StatusResponse`. The additional facts travel
-//! in the fields of the `StatusResponse` itself, because everything in a message has to describe the same moment.
+//! The query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas
+//! answer it like any other query. Only this library sends such queries, so the answer may say more than an
+//! ordinary `StatusResponse`. The additional facts travel in the fields of the `StatusResponse` itself,
+//! because everything in a message has to describe the same moment.
 
 use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 
-/// A query number is sent in the decree field, added to a base that identifies the kind of query. These constants are the bases. No real
-/// decree is that high.
+/// A query number is sent in the decree field, added to a base that identifies the kind of query. These
+/// constants are the bases. No real decree is that high.
 const READS: u64 = 1 << 62;
 const INQUIRIES: u64 = READS + (1 << 61);
 /// The value of `last_received_ago` that says that the sender's newest vote is chosen.
 const CHOSEN: i64 = i64::MIN;
-/// The values of the `state` field with which a member reports that it may have lost data. The values up to 4 are roles.
+/// The values of the `state` field with which a member reports that it may have lost data. The values up to 4
+/// are roles.
 const WITHOUT_HISTORY: u32 = 16;
 const WITH_HISTORY: u32 = 17;
 /// The role that is assumed for a member whose directory may have lost data.
@@ -29,7 +32,8 @@ pub(super) enum Numbered {
 }
 
 impl Numbered {
-    /// Decodes a numbered query from the decree and ballot of a status query. `None` for an ordinary status query.
+    /// Decodes a numbered query from the decree and ballot of a status query. `None` for an ordinary status
+    /// query.
     fn of(query: Position) -> Option<Numbered> {
         match query.decree.0 {
             _ if query.ballot != Ballot::EMPTY => None,
@@ -62,14 +66,16 @@ impl Header {
 }
 
 impl Message {
-    /// A [`Named::Inquiry`] without a sender, packed into the legacy message that carries it. Usable in `const` functions.
+    /// A [`Named::Inquiry`] without a sender, packed into the legacy message that carries it. Usable in
+    /// `const` functions.
     #[must_use]
     pub const fn inquiry(version: ProtocolVersion, number: u64) -> Message {
         Numbered::Inquiry(number).pack(Header::anonymous(version))
     }
 }
 
-/// The kind of a numbered query and the kind of its response. `None` if this decree and ballot belong to an ordinary status query.
+/// The kind of a numbered query and the kind of its response. `None` if this decree and ballot belong to an
+/// ordinary status query.
 pub(super) fn kinds(query: Position) -> Option<(Kind, Kind)> {
     Numbered::of(query).map(|numbered| match numbered {
         Numbered::Read(_) => (Kind::ReadIndexQuery, Kind::ReadIndexResponse),
@@ -113,7 +119,8 @@ pub(super) fn open_response(packed: StatusResponse) -> Named {
 pub struct ReadIndexResponse {
     /// The number of the query.
     pub number: u64,
-    /// The sender's status. The field `query` is not transmitted, and neither is the age of the newest vote if that vote is chosen.
+    /// The sender's status. The field `query` is not transmitted, and neither is the age of the newest vote
+    /// if that vote is chosen.
     pub status: StatusResponse,
     /// True if the sender itself proposed its newest vote, and a majority has accepted that vote.
     pub is_chosen: bool,
@@ -129,13 +136,14 @@ impl ReadIndexResponse {
     }
 }
 
-/// The answer to `Named::Inquiry`. It reports a member's newest vote and promise, and whether the member may have lost data.
+/// The answer to `Named::Inquiry`. It reports a member's newest vote and promise, and whether the member may
+/// have lost data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InquiryResponse {
     /// The number of the inquiry.
     pub number: u64,
-    /// The sender's status. The field `query` is not transmitted. If `doubt` is set, `state` is decoded as the role Initializing, and
-    /// `last_received_ago` as 0.
+    /// The sender's status. The field `query` is not transmitted. If `doubt` is set, `state` is decoded as
+    /// the role Initializing, and `last_received_ago` as 0.
     pub status: StatusResponse,
     /// Set if the sender may have lost data. A legacy replica never reports a loss.
     pub doubt: Option<Doubt>,
@@ -161,7 +169,8 @@ pub struct Doubt {
 }
 
 impl StatusResponse {
-    /// Whether the sender reports that it proposed its newest vote itself, and that a majority has accepted that vote.
+    /// Whether the sender reports that it proposed its newest vote itself, and that a majority has accepted
+    /// that vote.
     pub fn is_chosen(&self) -> bool {
         matches!(Numbered::of(self.query), Some(Numbered::Read(_))) && self.last_received_ago == CHOSEN
     }

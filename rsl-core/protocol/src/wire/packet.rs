@@ -1,5 +1,5 @@
-//! Encodes and decodes packets. A packet is a 20-byte header followed by a message. The header holds the size, two zero words and the
-//! checksum.
+//! Encodes and decodes packets. A packet is a 20-byte header followed by a message. The header holds the
+//! size, two zero words and the checksum.
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
@@ -15,16 +15,17 @@ const COMBINE_FROM: usize = 32 * 1024;
 /// The position of the checksum in the packet header.
 const CHECKSUM_AT: usize = 12;
 
-/// Converts the configured message limit, in MiB, into the maximum size of a whole packet, in bytes [WIRE-50] [HARD-2].
+/// Converts the configured message limit, in MiB, into the maximum size of a whole packet, in
+/// bytes [WIRE-50] [HARD-2].
 #[must_use]
 pub const fn packet_limit(mebibytes: u64) -> u64 {
     let mebibytes = if mebibytes > MAX_MESSAGE_MIB { MAX_MESSAGE_MIB } else { mebibytes };
     mebibytes * 1_048_576 + 1024
 }
 
-/// Builds the packet header for an encoded message [WIRE-45] [WIRE-46] [WIRE-47]. `tail` is an optional precomputed checksum of the bytes
-/// after the message's checksum field, which saves reading them again. Pass it only if it is known to be correct, as for a vote that was
-/// verified or built locally.
+/// Builds the packet header for an encoded message [WIRE-45] [WIRE-46] [WIRE-47]. `tail` is an optional
+/// precomputed checksum of the bytes after the message's checksum field, which saves reading them again. Pass
+/// it only if it is known to be correct, as for a vote that was verified or built locally.
 ///
 /// # Errors
 /// If the size needs more than 32 bits.
@@ -87,8 +88,8 @@ impl PacketDecoder {
         }
     }
 
-    /// Returns the buffer of received bytes. The caller may append to it instead of calling [`PacketDecoder::feed`], but must not change it
-    /// in any other way.
+    /// Returns the buffer of received bytes. The caller may append to it instead of calling
+    /// [`PacketDecoder::feed`], but must not change it in any other way.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
@@ -102,8 +103,8 @@ impl PacketDecoder {
     /// The message in the next complete packet; `None` if more bytes are needed [WIRE-20].
     ///
     /// # Errors
-    /// If the header has an invalid size [WIRE-48], or a complete packet has a wrong checksum. The caller must then close the connection,
-    /// because the decoder ignores all later bytes [WIRE-49].
+    /// If the header has an invalid size [WIRE-48], or a complete packet has a wrong checksum. The caller
+    /// must then close the connection, because the decoder ignores all later bytes [WIRE-49].
     pub fn poll(&mut self) -> Result<Option<Bytes>, DecodeError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());

@@ -1,9 +1,11 @@
-//! The encoding of parcels. A parcel is a message, with its own body, that only this library understands [V7-31].
+//! The encoding of parcels. A parcel is a message, with its own body, that only this library
+//! understands [V7-31].
 //!
-//! A parcel consists of the magic bytes `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. It is
-//! wrapped in a Prepare with the empty ballot, which no replica ever promises. The first seven kinds also use the message id of a Prepare.
-//! A legacy replica would answer such a message, so these kinds go only to members that have asked for them. All later kinds travel under a
-//! message id that legacy replicas drop.
+//! A parcel consists of the magic bytes `RSL+`, the number of the sender's promised ballot, the number of its
+//! kind, and the fields. It is wrapped in a Prepare with the empty ballot, which no replica ever promises.
+//! The first seven kinds also use the message id of a Prepare. A legacy replica would answer such a message,
+//! so these kinds go only to members that have asked for them. All later kinds travel under a message id that
+//! legacy replicas drop.
 
 use std::time::Duration;
 
@@ -19,7 +21,8 @@ const MAGIC: &[u8; 4] = b"RSL+";
 const NUMBER_AT: usize = 8;
 /// Parcels with a kind number up to this value are sent with the message id of a Prepare.
 const LAST_AS_PREPARE: u8 = 7;
-/// The message id for all parcels whose kind number is above `LAST_AS_PREPARE`. Legacy replicas drop messages with this id.
+/// The message id for all parcels whose kind number is above `LAST_AS_PREPARE`. Legacy replicas drop messages
+/// with this id.
 pub(super) const OWN_ID: u16 = 256;
 
 pub(super) fn is_in(prepare: &Prepare) -> bool {
@@ -40,7 +43,8 @@ pub(super) fn pack(sender: &Header, number: u8, body: &impl Field) -> Message {
     Message::Prepare(Prepare { header, cookie: out.freeze() })
 }
 
-/// Unpacks the parcel in `carrier`. Returns the sender's header, the number of the parcel's kind, and a reader of its fields.
+/// Unpacks the parcel in `carrier`. Returns the sender's header, the number of the parcel's kind, and a
+/// reader of its fields.
 pub(super) fn open(carrier: &Prepare) -> Result<(Header, u8, Reader<'_>), DecodeError> {
     let mut from = Reader::new(&carrier.cookie);
     from.skip("magic", MAGIC.len() as u64)?;
@@ -70,12 +74,14 @@ pub(super) fn decode_with_own_id(bytes: &Bytes) -> Result<Message, DecodeError> 
     let raw = read_header(&mut from)?;
     let cookie = from.take("parcel", u64::from(raw.length) - from.offset() as u64)?;
     let message = Message::Prepare(Prepare { header: raw.header, cookie });
-    // Only the parcel kinds above `LAST_AS_PREPARE` may use this message id. Any other content could be mistaken for a real Prepare.
+    // Only the parcel kinds above `LAST_AS_PREPARE` may use this message id. Any other content could be
+    // mistaken for a real Prepare.
     if message.has_legacy_id() { Err(DecodeError::UnknownId(OWN_ID)) } else { Ok(message) }
 }
 
 impl Message {
-    /// Whether the message travels under an id that legacy replicas know. They drop every other message unread [WIRE-12].
+    /// Whether the message travels under an id that legacy replicas know. They drop every other message
+    /// unread [WIRE-12].
     #[must_use]
     pub fn has_legacy_id(&self) -> bool {
         with_own_id(self).is_none()
@@ -137,8 +143,8 @@ macro_rules! bodies {
 }
 pub(super) use bodies;
 
-/// A struct that is embedded in the middle of a message. Fields that were added to the struct later must be encoded elsewhere, because
-/// earlier releases expect the rest of the message directly after the old fields.
+/// A struct that is embedded in the middle of a message. Fields that were added to the struct later must be
+/// encoded elsewhere, because earlier releases expect the rest of the message directly after the old fields.
 pub(super) trait Body: Sized {
     fn put_without(&self, left_out: &[&str], out: &mut BytesMut);
     fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
@@ -200,7 +206,8 @@ impl Field for () {
     }
 }
 
-/// Bytes are encoded as a length and the data. The data must not be empty, because no vote can hold an empty request [HARD-312].
+/// Bytes are encoded as a length and the data. The data must not be empty, because no vote can hold an empty
+/// request [HARD-312].
 impl Field for Bytes {
     fn size(&self) -> usize {
         size_of::<u64>() + self.len()
@@ -219,7 +226,8 @@ impl Field for Bytes {
     }
 }
 
-/// A list is encoded as a count and the items. The decoder allocates memory for the items that it reads, not for the claimed count.
+/// A list is encoded as a count and the items. The decoder allocates memory for the items that it reads, not
+/// for the claimed count.
 impl<T: Field> Field for Vec<T> {
     fn size(&self) -> usize {
         size_of::<u64>() + self.iter().map(T::size).sum::<usize>()
@@ -252,8 +260,9 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 }
 
-/// An `Option` is encoded as a flag byte, followed by the value if there is one. If the message ends before the flag, as messages from
-/// earlier releases do, the field decodes as `None`. An `Option` must therefore be at the end of a body, and never in a list.
+/// An `Option` is encoded as a flag byte, followed by the value if there is one. If the message ends before
+/// the flag, as messages from earlier releases do, the field decodes as `None`. An `Option` must therefore be
+/// at the end of a body, and never in a list.
 impl<T: Field> Field for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)

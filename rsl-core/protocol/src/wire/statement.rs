@@ -1,4 +1,5 @@
-//! The facts that a member announces so that the other members can check it, and the reasons for which a member can be refused [V7-27].
+//! The facts that a member announces so that the other members can check it, and the reasons for which a
+//! member can be refused [V7-27].
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,8 +12,9 @@ use super::{DecodeError, checksum};
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node};
 
 bodies! {
-    /// A member's configuration, and hashes of its history. This struct is sent after each [`Announcement`](super::Announcement). No field
-    /// can be added, because it is also embedded in other message bodies.
+    /// A member's configuration, and hashes of its history. This struct is sent after each
+    /// [`Announcement`](super::Announcement). No field can be added, because it is also embedded in other
+    /// message bodies.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Statement {
@@ -24,27 +26,29 @@ bodies! {
         pub list: ListHash,
         /// The last configuration in which the member has accepted a log entry, or 0.
         pub voted_in: u32,
-        /// True if another member is known to have had log entries or a different member list. In that case the set may not be new, even if
-        /// this member's directory is empty.
+        /// True if another member is known to have had log entries or a different member list. In that case
+        /// the set may not be new, even if this member's directory is empty.
         pub has_met_history: bool,
-        /// A new set was started from the member's directory, and the member has accepted no log entry since then.
+        /// A new set was started from the member's directory, and the member has accepted no log entry since
+        /// then.
         pub is_founder: bool,
-        /// The member is the primary or a secondary in `configuration`. This implies that a majority of that configuration has answered the
-        /// member.
+        /// The member is the primary or a secondary in `configuration`. This implies that a majority of that
+        /// configuration has answered the member.
         pub has_majority: bool,
-        /// Hashes of the member's committed history, taken at a few decrees. Empty if the member has stopped because it differs from the
-        /// others [V7-47].
+        /// Hashes of the member's committed history, taken at a few decrees. Empty if the member has stopped
+        /// because it differs from the others [V7-47].
         pub history: HistorySample,
     }
 
-    /// Further facts that a member sends after its [`Statement`]. Fields can be added, because this struct comes last in the message.
+    /// Further facts that a member sends after its [`Statement`]. Fields can be added, because this struct
+    /// comes last in the message.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Supplement {
         /// How far the member's log reached when its process started [V7-46].
         pub began_with: Reach,
-        /// A bit mask with one bit per founder, ordered by id. A bit is set if that founder is known to have started. Used only until this
-        /// member first votes [V7-54].
+        /// A bit mask with one bit per founder, ordered by id. A bit is set if that founder is known to have
+        /// started. Used only until this member first votes [V7-54].
         pub met: u64,
     }
 
@@ -59,8 +63,8 @@ bodies! {
         pub ballot: u64,
     }
 
-    /// A hash of a list of members: their ids, and whether each of them votes. Addresses and order do not count,
-    /// because each machine may have its own names for the others.
+    /// A hash of a list of members: their ids, and whether each of them votes. Addresses and order do not
+    /// count, because each machine may have its own names for the others.
     #[derive(Copy)]
     pub struct ListHash {
         sum: u64,
@@ -73,17 +77,17 @@ impl Reach {
     /// The highest possible value, which describes a log that holds every entry.
     pub const ALL: Reach = Reach { committed: Decree(u64::MAX), newest: Decree(u64::MAX), ballot: u64::MAX };
 
-    /// A number that orders the ballots of a set. The upper half is the ballot's own number, and the lower half is the index of the
-    /// ballot's owner among the members.
+    /// A number that orders the ballots of a set. The upper half is the ballot's own number, and the lower
+    /// half is the index of the ballot's owner among the members.
     #[must_use]
     pub fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
         u64::from(ballot.id) << 32
             | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
     }
 
-    /// Returns true if this log still contains what its member reported earlier: the committed decree `held`, and a newest entry whose
-    /// ballot is at least `ballot` (as encoded by `rank`). Comparing lengths is not enough, because uncommitted entries from an earlier
-    /// primary can make a stale log arbitrarily long.
+    /// Returns true if this log still contains what its member reported earlier: the committed decree `held`,
+    /// and a newest entry whose ballot is at least `ballot` (as encoded by `rank`). Comparing lengths is not
+    /// enough, because uncommitted entries from an earlier primary can make a stale log arbitrarily long.
     #[must_use]
     pub fn holds(self, held: Decree, ballot: u64) -> bool {
         self.committed >= held || (self.newest >= held && self.ballot >= ballot)
@@ -104,7 +108,8 @@ impl ListHash {
         members.nodes.iter().fold(ListHash::default(), add)
     }
 
-    /// One hash for each member, in ascending order. Each hash covers the member's id, and whether the member votes.
+    /// One hash for each member, in ascending order. Each hash covers the member's id, and whether the member
+    /// votes.
     #[must_use]
     pub fn entries(members: &MemberSet) -> Vec<u64> {
         let mut entries: Vec<u64> = members.nodes.iter().map(ListHash::entry).collect();
@@ -122,8 +127,8 @@ impl ListHash {
         self.sum
     }
 
-    /// Whether `member` is probably in the list, according to the Bloom filter. With seven members, about one in 700 other ids is a false
-    /// positive.
+    /// Whether `member` is probably in the list, according to the Bloom filter. With seven members, about one
+    /// in 700 other ids is a false positive.
     #[must_use]
     pub fn has(self, member: MemberId) -> bool {
         let (low, high) = bits_of(member);
@@ -131,7 +136,8 @@ impl ListHash {
     }
 }
 
-/// Mixes the bits with a step of SplitMix64. The checksum is linear, so two lists of similar ids would otherwise often have equal hashes.
+/// Mixes the bits with a step of SplitMix64. The checksum is linear, so two lists of similar ids would
+/// otherwise often have equal hashes.
 const fn spread(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let number = (number ^ number >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -210,7 +216,8 @@ pub enum Refusal {
     OtherMembers = 3,
     /// The sender and the receiver have committed different log entries.
     OtherHistory = 4,
-    /// The sender's directory is outdated: the receiver remembers that it once held more data than it holds now.
+    /// The sender's directory is outdated: the receiver remembers that it once held more data than it holds
+    /// now.
     OldDirectory = 5,
 }
 

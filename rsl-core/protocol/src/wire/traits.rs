@@ -1,22 +1,26 @@
-//! The properties of each kind of message, which the network, the engine and the tests use. `named.rs` says how to add a message.
+//! The properties of each kind of message, which the network, the engine and the tests use. `named.rs` says
+//! how to add a message.
 
 use super::{Message, MessageId};
 
 /// The properties that all messages of one kind share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageTraits {
-    /// True if the message is an answer to another message. On a connection that a replica has opened itself, it accepts only answers.
-    /// Legacy replicas follow the same rule [WIRE-10] [PROTO-35].
+    /// True if the message is an answer to another message. On a connection that a replica has opened itself,
+    /// it accepts only answers. Legacy replicas follow the same rule [WIRE-10] [PROTO-35].
     pub is_answer: bool,
-    /// The message must come from a member of the current configuration. The receiver drops such a message from a non-member. If the sender
-    /// was marked as failed, the receiver marks it as healthy again [WIRE-29] [WIRE-102].
+    /// The message must come from a member of the current configuration. The receiver drops such a message
+    /// from a non-member. If the sender was marked as failed, the receiver marks it as healthy
+    /// again [WIRE-29] [WIRE-102].
     pub is_from_member: bool,
-    /// True if the message requests or refuses a promise or a vote. The receiver checks that the ballot is plausible before recording it as
-    /// the highest known ballot [HARD-306].
+    /// True if the message requests or refuses a promise or a vote. The receiver checks that the ballot is
+    /// plausible before recording it as the highest known ballot [HARD-306].
     pub sets_ballot: bool,
-    /// The message tells what the sender has accepted or promised, so it is sent only when all earlier log records are durable [PROTO-27].
+    /// The message tells what the sender has accepted or promised, so it is sent only when all earlier log
+    /// records are durable [PROTO-27].
     pub waits_for_log: bool,
-    /// A replica of this library may append an [`Announcement`](super::Announcement). Legacy replicas ignore bytes after the body.
+    /// A replica of this library may append an [`Announcement`](super::Announcement). Legacy replicas ignore
+    /// bytes after the body.
     pub has_announcement: bool,
 }
 
@@ -30,15 +34,16 @@ const NONE: MessageTraits = MessageTraits {
 /// The traits of a reply that reports what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
-/// The traits of a query that is sent without waiting for the log, because it reports nothing that a crash could lose.
+/// The traits of a query that is sent without waiting for the log, because it reports nothing that a crash
+/// could lose.
 pub(super) const PROMPT_QUERY: MessageTraits =
     MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
-/// The traits of an `InquiryResponse`. On a packet connection, this response can report votes and promises that are still being written, so
-/// it is sent only after the log is synced [V7-29].
+/// The traits of an `InquiryResponse`. On a packet connection, this response can report votes and promises
+/// that are still being written, so it is sent only after the log is synced [V7-29].
 pub(super) const INQUIRY_RESPONSE: MessageTraits =
     MessageTraits { waits_for_log: true, ..MessageId::StatusResponse.traits() };
-/// The default traits of the messages that only this library knows (parcels). They are sent at once, on a connection that the sender
-/// opened.
+/// The default traits of the messages that only this library knows (parcels). They are sent at once, on a
+/// connection that the sender opened.
 pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, ..NONE };
 
 impl MessageId {
@@ -52,7 +57,8 @@ impl MessageId {
             MessageId::VoteAccepted | MessageId::PrepareAccepted => VOTER_ANSWER,
             MessageId::NotAccepted => MessageTraits { sets_ballot: true, ..VOTER_ANSWER },
             MessageId::StatusQuery => MessageTraits { waits_for_log: true, has_announcement: true, ..NONE },
-            // A status answer contains durable values only, so it is sent even while the log hangs [PROTO-48].
+            // A status answer contains durable values only, so it is sent even while the log
+            // hangs [PROTO-48].
             MessageId::StatusResponse => {
                 MessageTraits { is_answer: true, is_from_member: true, has_announcement: true, ..NONE }
             }
@@ -71,7 +77,8 @@ impl MessageId {
 }
 
 impl Message {
-    /// The traits of the outer legacy message. [`Kind::traits`](super::Kind::traits) gives the traits of the message that it carries.
+    /// The traits of the outer legacy message. [`Kind::traits`](super::Kind::traits) gives the traits of the
+    /// message that it carries.
     #[must_use]
     pub const fn traits(&self) -> MessageTraits {
         self.id().traits()

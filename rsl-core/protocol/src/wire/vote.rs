@@ -11,10 +11,10 @@ use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, Position, Protocol
 
 /// An immutable vote with its encoded form.
 ///
-/// Invariant: `encoded` is the complete message, exactly as it was received or built, and its length is that of
-/// the `length` field. So a vote is logged, forwarded and resent with the same bytes, including undefined bytes
-/// after the NUL of a 64-byte id [WIRE-62] [STOR-14] [PROTO-6]. Clones share the bytes: one vote goes to the
-/// peers, into the log and to the application.
+/// Invariant: `encoded` is the complete message, exactly as it was received or built, and its length is that
+/// of the `length` field. So a vote is logged, forwarded and resent with the same bytes, including undefined
+/// bytes after the NUL of a 64-byte id [WIRE-62] [STOR-14] [PROTO-6]. Clones share the bytes: one vote goes
+/// to the peers, into the log and to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote(Arc<Parsed>);
 
@@ -32,15 +32,15 @@ struct Parsed {
     encoded: Bytes,
 }
 
-/// Ties a vote to the previous vote, in a set that uses pipelining and so has several votes in flight (version 7). Replicas that know only
-/// versions 1 to 6 cannot read a vote with a link.
+/// Ties a vote to the previous vote, in a set that uses pipelining and so has several votes in flight
+/// (version 7). Replicas that know only versions 1 to 6 cannot read a vote with a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
-    /// This vote turns pipelining on, and is the last to be proposed with no other vote in flight. All later votes in this configuration
-    /// carry the checksum of their predecessor [V7-4].
+    /// This vote turns pipelining on, and is the last to be proposed with no other vote in flight. All later
+    /// votes in this configuration carry the checksum of their predecessor [V7-4].
     Activation,
-    /// Holds the checksum of the previous vote [V7-12]. In a vote with this link, the header's payload is the last decree that had been
-    /// chosen at the time of the proposal.
+    /// Holds the checksum of the previous vote [V7-12]. In a vote with this link, the header's payload is the
+    /// last decree that had been chosen at the time of the proposal.
     After(u64),
 }
 
@@ -116,9 +116,10 @@ impl Vote {
         })
     }
 
-    /// Returns a vote with the same value (requests or member set) and the same link, but with a new header. The relinquish flag is
-    /// cleared, and so is the payload unless the vote is linked [WIRE-88] [PROTO-10]. The result uses the higher of the two protocol
-    /// versions, so that no field is lost [HARD-27] [HARD-314].
+    /// Returns a vote with the same value (requests or member set) and the same link, but with a new header.
+    /// The relinquish flag is cleared, and so is the payload unless the vote is linked [WIRE-88] [PROTO-10].
+    /// The result uses the higher of the two protocol versions, so that no field is
+    /// lost [HARD-27] [HARD-314].
     ///
     /// # Errors
     /// Those of [`Vote::new`].
@@ -129,7 +130,8 @@ impl Vote {
         let parts = VoteHead {
             cookie: &cookie,
             reconfiguration: self.0.reconfiguration.as_ref(),
-            // The cookie's length is not limited here: this replica has already accepted the value, so it must be able to accept it again.
+            // The cookie's length is not limited here: this replica has already accepted the value, so it
+            // must be able to accept it again.
             limit: CookieLimit::OwnLog,
             relinquish: false,
             link: self.0.link,
@@ -141,8 +143,8 @@ impl Vote {
         })
     }
 
-    /// Decodes a vote from the start of `bytes`; bytes beyond its `length` are ignored [WIRE-85] [WIRE-86]. The vote points into `bytes`,
-    /// so nothing is copied.
+    /// Decodes a vote from the start of `bytes`; bytes beyond its `length` are ignored [WIRE-85] [WIRE-86].
+    /// The vote points into `bytes`, so nothing is copied.
     ///
     /// # Errors
     /// When the vote is malformed. The checksum is not verified here: see [`Vote::checksum_is_valid`].
@@ -150,8 +152,8 @@ impl Vote {
         Vote::decode_with(bytes, CookieLimit::Enforced)
     }
 
-    /// As [`Vote::decode`], for a record of the replica's own log: the cookie of a member set may have any length
-    /// [HARD-511].
+    /// As [`Vote::decode`], for a record of the replica's own log: the cookie of a member set may have any
+    /// length [HARD-511].
     ///
     /// # Errors
     /// As [`Vote::decode`].
@@ -200,7 +202,8 @@ impl Vote {
         })))
     }
 
-    /// Returns the protocol version number of the encoded message that starts with this header. The number is 7 for a vote with a [`Link`].
+    /// Returns the protocol version number of the encoded message that starts with this header. The number is
+    /// 7 for a vote with a [`Link`].
     #[must_use]
     pub fn version_number(encoded: &[u8], header: &Header) -> u16 {
         if encoded.starts_with(&LINKED.to_le_bytes()) { 7 } else { header.version.number() }
@@ -260,7 +263,8 @@ impl Vote {
         self.0.link
     }
 
-    /// Whether the vote is pipelined, which means that it may have been proposed before the previous vote was chosen.
+    /// Whether the vote is pipelined, which means that it may have been proposed before the previous vote was
+    /// chosen.
     #[must_use]
     pub fn is_linked(&self) -> bool {
         matches!(self.0.link, Some(Link::After(_)))
@@ -272,13 +276,15 @@ impl Vote {
         self.0.link == Some(Link::to(before))
     }
 
-    /// Returns true if this linked (pipelined) vote may follow `last` in a log. The link need not refer to `last` itself: a replica that
-    /// had already committed the previous decree may hold the same value under another ballot [V7-21].
+    /// Returns true if this linked (pipelined) vote may follow `last` in a log. The link need not refer to
+    /// `last` itself: a replica that had already committed the previous decree may hold the same value under
+    /// another ballot [V7-21].
     pub fn may_follow(&self, last: &Vote) -> bool {
         self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
     }
 
-    /// The last decree that the proposer knew to be chosen when it proposed this vote. Only a linked (pipelined) vote carries this value.
+    /// The last decree that the proposer knew to be chosen when it proposed this vote. Only a linked
+    /// (pipelined) vote carries this value.
     #[must_use]
     pub fn chosen_before(&self) -> Decree {
         Decree(self.0.header.payload).min(self.decree().previous())
@@ -296,7 +302,8 @@ impl Vote {
         self.0.request_count
     }
 
-    /// The requests in the order of execution [WIRE-83]. They point into the vote's buffer, so nothing is copied.
+    /// The requests in the order of execution [WIRE-83]. They point into the vote's buffer, so nothing is
+    /// copied.
     pub fn requests(&self) -> impl Iterator<Item = Bytes> + '_ {
         let mut rest = self.0.encoded.slice(self.0.requests_at..);
         std::iter::from_fn(move || {
@@ -307,13 +314,14 @@ impl Vote {
         })
     }
 
-    /// The requests in order, as borrowed slices. Unlike `requests`, this does not update a reference count for each request.
+    /// The requests in order, as borrowed slices. Unlike `requests`, this does not update a reference count
+    /// for each request.
     pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> {
         self.request_slices_after(0, 0)
     }
 
-    /// The requests that follow the first `count` requests. `len` must be the total size of the skipped requests, which lets the skip take
-    /// constant time.
+    /// The requests that follow the first `count` requests. `len` must be the total size of the skipped
+    /// requests, which lets the skip take constant time.
     pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.0.encoded[self.0.requests_at + 4 * count + len..];
         std::iter::from_fn(move || {
@@ -342,8 +350,8 @@ impl Vote {
         message_checksum(&self.0.encoded) == self.0.header.checksum
     }
 
-    /// Whether both votes propose the same value: the same requests in the same order, or the same member set and configuration
-    /// cookie [PROTO-10].
+    /// Whether both votes propose the same value: the same requests in the same order, or the same member set
+    /// and configuration cookie [PROTO-10].
     #[must_use]
     pub fn same_value(&self, other: &Vote) -> bool {
         match (&self.0.reconfiguration, &other.0.reconfiguration) {
@@ -357,7 +365,8 @@ impl Vote {
         }
     }
 
-    /// Whether both votes have the same value and the same predecessor, as a vote and its re-proposal do [V7-17].
+    /// Whether both votes have the same value and the same predecessor, as a vote and its re-proposal
+    /// do [V7-17].
     pub fn same_proposal(&self, other: &Vote) -> bool {
         self.link() == other.link() && self.same_value(other)
     }
@@ -367,8 +376,8 @@ impl Vote {
     }
 }
 
-/// The fields of each member that every protocol version encodes. The learn port and the application port are left out, because each
-/// version encodes only one of them.
+/// The fields of each member that every protocol version encodes. The learn port and the application port are
+/// left out, because each version encodes only one of them.
 fn encoded_members(
     set: &MemberSet,
     version: ProtocolVersion,
@@ -404,8 +413,8 @@ struct VoteHead<'a> {
 }
 
 impl VoteHead<'_> {
-    /// Encodes a vote. The callback `requests` must append `size` bytes of requests and return the request count. The cookie's size is
-    /// limited only by the message's length field [HARD-28].
+    /// Encodes a vote. The callback `requests` must append `size` bytes of requests and return the request
+    /// count. The cookie's size is limited only by the message's length field [HARD-28].
     fn build(
         self,
         header: Header,

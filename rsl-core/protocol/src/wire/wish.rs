@@ -1,7 +1,8 @@
-//! The member list that an operator has requested (a *wish*), and the obstacles that can delay the change to that list [V7-56].
+//! The member list that an operator has requested (a *wish*), and the obstacles that can delay the change to
+//! that list [V7-56].
 //!
-//! Each intermediate configuration stores the requested list at the end of its cookie. So the wish is committed, copied and replaced
-//! together with the members, and needs no record of its own.
+//! Each intermediate configuration stores the requested list at the end of its cookie. So the wish is
+//! committed, copied and replaced together with the members, and needs no record of its own.
 
 use std::fmt;
 
@@ -21,8 +22,8 @@ const ADDED: u8 = 1;
 const PROMOTED: u8 = 2;
 
 impl MemberSet {
-    /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie. `None` if the cookie has no
-    /// room for that list.
+    /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie.
+    /// `None` if the cookie has no room for that list.
     #[must_use]
     pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
         self.with_wish_from(number, wanted, self)
@@ -49,29 +50,32 @@ impl MemberSet {
             .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
     }
 
-    /// A copy of this member set whose cookie no longer holds the list of requested members. `None` if the cookie holds no such list.
+    /// A copy of this member set whose cookie no longer holds the list of requested members. `None` if the
+    /// cookie holds no such list.
     #[must_use]
     pub fn without_wish(&self) -> Option<MemberSet> {
         let (cookie, ..) = self.split_cookie()?;
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
-    /// Returns a member set with the given `nodes`, for use by tools. The application's cookie is kept, but any pending membership change
-    /// is removed from it.
+    /// Returns a member set with the given `nodes`, for use by tools. The application's cookie is kept, but
+    /// any pending membership change is removed from it.
     #[must_use]
     pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
         MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
     }
 
-    /// The members that an operator wants, as recorded in the cookie. `None` unless the list was recorded for configuration `number`, so a
-    /// list is ignored if a tool has copied the cookie into another configuration.
+    /// The members that an operator wants, as recorded in the cookie. `None` unless the list was recorded for
+    /// configuration `number`, so a list is ignored if a tool has copied the cookie into another
+    /// configuration.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// Returns the current members, without the members and the vote that the [pending change](Self::wish) has
-    /// added. If release 1.1.0 wrote the cookie, returns all members, because it does not record additions.
+    /// Returns the current members, without the members and the vote that the [pending change](Self::wish)
+    /// has added. If release 1.1.0 wrote the cookie, returns all members, because it does not record
+    /// additions.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, marks) = self.read_wish(number)?;
@@ -99,8 +103,8 @@ impl MemberSet {
         Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
     }
 
-    /// Computes a checksum that binds the requested member list to this configuration. The current members contribute only their ids,
-    /// because protocol version 3 does not encode every port.
+    /// Computes a checksum that binds the requested member list to this configuration. The current members
+    /// contribute only their ids, because protocol version 3 does not encode every port.
     fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
         checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
@@ -159,14 +163,16 @@ pub enum Obstacle {
     NoMajority(Vec<MemberId>),
     /// These members run a release that does not support non-voting members.
     EarlierRelease(Vec<MemberId>),
-    /// This member is the primary, and its release is too old to store a pending request to change the members.
+    /// This member is the primary, and its release is too old to store a pending request to change the
+    /// members.
     EarlierPrimary(MemberId),
     /// A later request for other members, or a forced change, has replaced this request.
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
     /// Only a primary with release 1.2.0 reports this.
     Apart(Vec<MemberId>),
-    /// The primary has never heard from these members, so it does not know whether their release supports non-voting members.
+    /// The primary has never heard from these members, so it does not know whether their release supports
+    /// non-voting members.
     UnknownRelease(Vec<MemberId>),
     /// The primary is to lose its vote, and these members have not become primary in its place.
     NoSuccessor(Vec<MemberId>),
@@ -212,8 +218,8 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// An obstacle is encoded as the number of its variant and a list of members. An unknown number, from a later release, is decoded as
-/// [`Obstacle::Changing`].
+/// An obstacle is encoded as the number of its variant and a list of members. An unknown number, from a later
+/// release, is decoded as [`Obstacle::Changing`].
 impl Field for Obstacle {
     fn size(&self) -> usize {
         self.parts().size()

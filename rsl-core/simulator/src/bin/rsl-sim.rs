@@ -22,7 +22,8 @@ way: its trace hash says so. Clusters run in N threads, as many as there are pro
 depend on it. The summary names the rare branches of engine and replay that no seed reaches; with --reach-all the exit
 code is then 1. It is also 1 when more runs need an excuse than the ceilings of the profile and chance allow.";
 
-/// Like the macro of std, but it does not panic when the reader has gone: `rsl-sim --seed 1 --log full | head`.
+/// Like the macro of std, but it does not panic when the reader has gone:
+/// `rsl-sim --seed 1 --log full | head`.
 macro_rules! println {
     ($($text:tt)*) => {
         written(writeln!(io::stdout(), $($text)*))
@@ -222,7 +223,8 @@ fn explain(outcome: &Outcome, options: &Options) {
 /// load. `None` if `/proc` does not provide it.
 fn cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The program's name may contain anything, so the fields are counted after it. User and system time are in hundredths of a second.
+    // The program's name may contain anything, so the fields are counted after it. User and system time are
+    // in hundredths of a second.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
     Some(Duration::from_millis((ticks()? + ticks()?) * 10))

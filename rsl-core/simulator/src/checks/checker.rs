@@ -1,4 +1,5 @@
-//! The safety rules, checked from outside: what replicas send, log, execute, promise, and find again after a restart.
+//! The safety rules, checked from outside: what replicas send, log, execute, promise, and find again after a
+//! restart.
 
 mod messages;
 mod restart;
@@ -71,19 +72,24 @@ struct Facts {
     linked: BTreeMap<(Decree, Ballot), u32>,
     /// The highest ballot that the replica has promised or acknowledged.
     spoken: Ballot,
-    /// The newest vote that the replica has acknowledged, whether that vote was linked, and its configuration.
+    /// The newest vote that the replica has acknowledged, whether that vote was linked, and its
+    /// configuration.
     acked: Position,
     acked_linked: bool,
     acked_in: u32,
-    /// The number and size of a configuration that the replica has entered. For a legacy replica, the check waits for its appends.
+    /// The number and size of a configuration that the replica has entered. For a legacy replica, the check
+    /// waits for its appends.
     entered: Option<(u32, usize)>,
-    /// The open requests of this run by token, each with the highest decree that had been answered when it was submitted.
+    /// The open requests of this run by token, each with the highest decree that had been answered when it
+    /// was submitted.
     tokens: BTreeMap<u64, Decree>,
     /// The replica has acknowledged a vote since its start.
     has_voted: bool,
-    /// After a loss of data: the last decree that was chosen with the replica's help. Its next acknowledgement resets this.
+    /// After a loss of data: the last decree that was chosen with the replica's help. Its next
+    /// acknowledgement resets this.
     owed: Decree,
-    /// After a loss of data: the configuration of the last lost acknowledgement, and the nodes whose status has arrived since.
+    /// After a loss of data: the configuration of the last lost acknowledgement, and the nodes whose status
+    /// has arrived since.
     forgot_in: u32,
     heard: BTreeSet<usize>,
     /// The last chosen decree at the time of that loss.
@@ -157,7 +163,8 @@ impl Checker {
         self.population.allow_forks();
     }
 
-    /// A new set begins in the middle of a history, so it is checked against the states of the old set instead.
+    /// A new set begins in the middle of a history, so it is checked against the states of the old set
+    /// instead.
     pub(crate) fn inherit(&mut self, inheritance: Inheritance) {
         self.inheritance = Some(inheritance);
         self.mix_up();
@@ -231,7 +238,8 @@ impl Checker {
         self.facts[node].kept.last().map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
-    /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was chosen with its help.
+    /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was
+    /// chosen with its help.
     fn speaks_for(&self, node: usize, decree: Decree) -> Check {
         let owed = self.facts[node].owed;
         if decree < owed && !self.is_mixed_up {
@@ -241,7 +249,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks a record that a replica appends. `own` says that it is a vote which the replica itself proposes.
+    /// Checks a record that a replica appends. `own` says that it is a vote which the replica itself
+    /// proposes.
     pub(crate) fn appended(&mut self, node: usize, seq: AppendSeq, record: &Record, own: bool) -> Check {
         let facts = &mut self.facts[node];
         if let Record::Vote(vote) = record {
@@ -276,7 +285,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Counts the pending votes of a sole legacy member as acknowledged. It waits for each write, so it may propose twice in a turn.
+    /// Counts the pending votes of a sole legacy member as acknowledged. It waits for each write, so it may
+    /// propose twice in a turn.
     fn settle_sole(&mut self, node: usize, configuration: u32) -> Check {
         if !self.models[node] || self.history.majority(configuration) > 1 {
             return Ok(());
@@ -312,7 +322,8 @@ impl Checker {
         self.check_entered(node)
     }
 
-    /// Checks the entered configuration, for a legacy replica only after its appends: the real one waits for them within the turn.
+    /// Checks the entered configuration, for a legacy replica only after its appends: the real one waits for
+    /// them within the turn.
     fn check_entered(&mut self, node: usize) -> Check {
         let facts = &mut self.facts[node];
         let waits = self.models[node] && !facts.pending.is_empty();
@@ -352,7 +363,8 @@ impl Checker {
         self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
     }
 
-    /// Checks a node's call to its application, in a restart or afterwards: each state must match the history [PROTO-12] [PROTO-24].
+    /// Checks a node's call to its application, in a restart or afterwards: each state must match the
+    /// history [PROTO-12] [PROTO-24].
     pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
         if self.has_slips {
             self.histories.called(node, call)?;
@@ -425,8 +437,8 @@ impl Checker {
         self.facts[node].tokens.insert(token, self.answered);
     }
 
-    /// Records that a client's request was executed in `decree`. Linearizability demands that this decree follows every decree that was
-    /// answered before the request was submitted.
+    /// Records that a client's request was executed in `decree`. Linearizability demands that this decree
+    /// follows every decree that was answered before the request was submitted.
     pub(crate) fn ended_well(
         &mut self,
         node: usize,
@@ -484,8 +496,8 @@ impl Checker {
         }
     }
 
-    /// Checks a read of a replica's state after decree `executed`. Returns false if that state is older than `answered`, which the client
-    /// has already seen. Otherwise `answered` advances to it.
+    /// Checks a read of a replica's state after decree `executed`. Returns false if that state is older than
+    /// `answered`, which the client has already seen. Otherwise `answered` advances to it.
     pub(crate) fn read(
         &mut self,
         node: usize,

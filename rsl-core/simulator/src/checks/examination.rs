@@ -1,4 +1,5 @@
-//! The examination: every healed member must be ready, report to the others, read, forward, and take over. Catching up is not enough.
+//! The examination: every healed member must be ready, report to the others, read, forward, and take over.
+//! Catching up is not enough.
 
 use std::time::Duration;
 
@@ -100,7 +101,8 @@ impl World<'_> {
                 examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
             }
             Task::EndRequests => {
-                // A forwarded request whose receipt was lost ends only with its own timeout, which may be very long.
+                // A forwarded request whose receipt was lost ends only with its own timeout, which may be
+                // very long.
                 let is_late = self.now.since(examination.since) > self.plan.patience() / 2;
                 let mut open = self.checker.open_requests(examination.node);
                 open.all(|token| is_late && process.forwarded.contains(token))
@@ -129,7 +131,8 @@ impl World<'_> {
     pub(crate) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
         if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
-            // All members do one task before the next begins, because the election of a takeover would cure a member that is shut out.
+            // All members do one task before the next begins, because the election of a takeover would cure a
+            // member that is shut out.
             match task {
                 _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
                 Task::BeReady => self.set_task(0, Task::Report),
@@ -141,8 +144,9 @@ impl World<'_> {
             }
             return Ok(());
         }
-        // The clients may have submitted far more than the set can commit in any given time. So that backlog only has to shrink.
-        // The request for a digest, which readiness needs, is queued after the requests of all members.
+        // The clients may have submitted far more than the set can commit in any given time. So that backlog
+        // only has to shrink. The request for a digest, which readiness needs, is queued after the requests
+        // of all members.
         let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
         let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
         let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
@@ -150,8 +154,8 @@ impl World<'_> {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
-        // The time limit is tight where possible, because given enough time some lucky race admits almost any member.
-        // Deleted files are replaced only after the pause that follows a failed save [HARD-361].
+        // The time limit is tight where possible, because given enough time some lucky race admits almost any
+        // member. Deleted files are replaced only after the pause that follows a failed save [HARD-361].
         let awaits_save = self.nodes[node].slips.has_deleted_files();
         let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
         let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
@@ -166,7 +170,8 @@ impl World<'_> {
         if self.now.since(since) > bound {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
-        // The task is repeated, because a member that is saving cannot take over, and an election can abort a write.
+        // The task is repeated, because a member that is saving cannot take over, and an election can abort a
+        // write.
         let interval =
             if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
         let is_due = given_at.is_none_or(|at| self.now.since(at) > interval);

@@ -53,7 +53,8 @@ struct Proposal {
     acks: BTreeSet<MemberId>,
     /// Acknowledgements of members that have lost their disk since.
     forgotten: BTreeSet<MemberId>,
-    /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts acknowledgements any more.
+    /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts
+    /// acknowledgements any more.
     abandoned: bool,
 }
 
@@ -63,7 +64,8 @@ impl Proposal {
         self.acks.contains(&member) && !self.forgotten.contains(&member)
     }
 
-    /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they cannot complete a majority.
+    /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they
+    /// cannot complete a majority.
     fn drop_forgotten(&mut self, majority: usize) {
         if self.abandoned && self.acks.len() < majority {
             self.acks.retain(|member| !self.forgotten.contains(member));
@@ -193,7 +195,8 @@ impl History {
         let key = Key::of(vote);
         let value = value_of(vote);
         let bytes = checksum(vote.encoded());
-        // A sole member may replace a proposal that it had not logged before it ended, because nobody has seen that proposal.
+        // A sole member may replace a proposal that it had not logged before it ended, because nobody has
+        // seen that proposal.
         let sole = self.majority(key.configuration) == 1;
         if let Some(known) = self.proposals.get_mut(&key) {
             if sole && known.abandoned && known.acks.is_empty() {
@@ -207,7 +210,8 @@ impl History {
             }
             return Ok(());
         }
-        // With several votes in flight, a deposed primary may propose past the decree at which a later primary has ended the configuration.
+        // With several votes in flight, a deposed primary may propose past the decree at which a later
+        // primary has ended the configuration.
         let is_deposed =
             |end| vote.is_linked() && self.chosen.get(end).is_some_and(|end| key.ballot < end.under.ballot);
         if let Some(end) =
@@ -285,7 +289,8 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.before.is_some())
     }
 
-    /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may forget it.
+    /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may
+    /// forget it.
     pub(crate) fn is_void(&self, decree: Decree, ballot: Ballot) -> bool {
         let mut ended = self.ends.iter().filter(|(_, end)| **end < decree);
         ended.any(|(&configuration, _)| self.is_linked(&Key { configuration, decree, ballot }))
@@ -308,9 +313,9 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.acks.len() >= majority)
     }
 
-    /// Records that a member has acknowledged a vote, or that its proposer holds it durably. This also counts for the
-    /// linked votes of the same ballot. It does not count for those of earlier ballots, which a later primary may replace
-    /// although a majority holds them [V7-14].
+    /// Records that a member has acknowledged a vote, or that its proposer holds it durably. This also counts
+    /// for the linked votes of the same ballot. It does not count for those of earlier ballots, which a later
+    /// primary may replace although a majority holds them [V7-14].
     pub(crate) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
         let Some(proposal) = self.proposals.get(&key) else {
             return Err(Violation::new("PROTO-16", format!("{member} acknowledges {key:?}, never proposed")));
@@ -323,7 +328,8 @@ impl History {
         let mut next = Some(key);
         while let Some(at) = next.filter(|at| at.ballot == key.ballot)
             && let Some(proposal) = self.proposals.get_mut(&at)
-            // Stop at a vote that the member has already acknowledged. Otherwise the cost is quadratic in the length of the window.
+            // Stop at a vote that the member has already acknowledged. Otherwise the cost is quadratic in the
+            // length of the window.
             && (at == key || !proposal.is_held_by(member))
         {
             proposal.acks.insert(member);
@@ -336,7 +342,8 @@ impl History {
         Ok(())
     }
 
-    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it is linked.
+    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it
+    /// is linked.
     fn choose(&mut self, key: Key) -> Result<(), Violation> {
         let mut next = Some(key);
         while let Some((&key, proposal)) = next.and_then(|key| self.proposals.get_key_value(&key)) {

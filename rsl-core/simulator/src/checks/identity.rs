@@ -1,5 +1,5 @@
-//! The identity of the set: all replicas of this library agree on one, even beside legacy replicas, and none of them is
-//! ever taken for a stranger [V7-26] [V7-27].
+//! The identity of the set: all replicas of this library agree on one, even beside legacy replicas, and none
+//! of them is ever taken for a stranger [V7-26] [V7-27].
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use rsl_core_storage::read_identity;
 pub(crate) const REDIAL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl World<'_> {
-    /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
+    /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another
+    /// one.
     pub(crate) fn note_identity_loss(&mut self) {
         self.identity_is_lost |= !self.meets_every_majority(|node| self.knows_identity(node));
     }
@@ -74,7 +75,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is exempt.
+    /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is
+    /// exempt.
     pub(crate) fn check_identity_is_known(&self) -> Check {
         if !self.is_mixed_up()
             && self.checker.acknowledged() > 0

@@ -87,7 +87,8 @@ impl World<'_> {
         self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + REQUIRED_ANSWERS };
     }
 
-    /// As many members as the set can spare lose their power, and stay down until the others have acknowledged a request.
+    /// As many members as the set can spare lose their power, and stay down until the others have
+    /// acknowledged a request.
     fn lose_minority(&mut self) {
         self.phase = Phase::BareMajority {
             until: self.now + self.plan.patience(),
@@ -108,12 +109,14 @@ impl World<'_> {
         }
     }
 
-    /// An operator restarts the legacy replicas that lag. Their shutdown can deadlock [HARD-329], and their catch-up can loop for ever on
-    /// status answers that no longer match the sources' files [HARD-372] [HARD-378].
+    /// An operator restarts the legacy replicas that lag. Their shutdown can deadlock [HARD-329], and their
+    /// catch-up can loop for ever on status answers that no longer match the sources'
+    /// files [HARD-372] [HARD-378].
     pub(crate) fn care(&mut self) -> Check {
         let decree = self.checker.history.last_executed();
-        // After a restart, a legacy replica does not serve decree 0. Another legacy replica then keeps trying to fetch that decree from it
-        // instead of winning an election, so the operator stops the first one for a while [HARD-369].
+        // After a restart, a legacy replica does not serve decree 0. Another legacy replica then keeps trying
+        // to fetch that decree from it instead of winning an election, so the operator stops the first one
+        // for a while [HARD-369].
         let hides_decree_0 = |process: &Process| {
             process.node.is_legacy() && process.node.status().log_range.min_decree_in_log == Decree(1)
         };
@@ -205,7 +208,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have executed `decree`.
+    /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have
+    /// executed `decree`.
     fn has_converged(&self, decree: Decree) -> bool {
         let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
         let leads = |node: &usize| process(*node).is_some_and(|process| process.node.role() == Role::Primary);
@@ -230,7 +234,8 @@ impl World<'_> {
             process.node.status().configuration == 0 || process.node.role() == Role::Inactive
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
-        // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow the primary.
+        // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow
+        // the primary.
         let follows = |process: &Process| {
             self.plan.copy_takes.is_zero()
                 || process.must_relearn()
@@ -239,7 +244,8 @@ impl World<'_> {
         let has_it = |process: &Process| {
             (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
         };
-        // `WrongValue` and `BrokenFiles`: such a member can keep others from voting, but not from catching up.
+        // `WrongValue` and `BrokenFiles`: such a member can keep others from voting, but not from catching
+        // up.
         let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
             && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))

@@ -1,5 +1,5 @@
-//! Lasting faults. One sound majority is healed and connected, and all other members may stay broken. That majority has to serve within ten
-//! election delays plus the time of its transfers, without an operator.
+//! Lasting faults. One sound majority is healed and connected, and all other members may stay broken. That
+//! majority has to serve within ten election delays plus the time of its transfers, without an operator.
 
 use std::time::Duration;
 
@@ -12,12 +12,14 @@ use rsl_core_protocol::types::{Decree, Instant};
 
 /// The duration of a fault that must outlast its outage.
 const LASTING_FAULT_DURATION: Duration = Duration::from_secs(36_000);
-/// An outage lasts at least this many election delays and answers, because a broken member may disturb the majority repeatedly.
+/// An outage lasts at least this many election delays and answers, because a broken member may disturb the
+/// majority repeatedly.
 const MIN_ELECTION_DELAYS: u32 = 8;
 const MIN_ANSWERS: u32 = 5;
 /// Up to this many outages follow each other, so that a back-off can build up.
 const MAX_OUTAGES: u64 = 4;
-/// The longest time to start a member that is down, and the longest time for a small copy with the restart or load after it.
+/// The longest time to start a member that is down, and the longest time for a small copy with the restart or
+/// load after it.
 const MAX_START_TIME: Duration = Duration::from_secs(1);
 const MAX_COPY_TIME: Duration = Duration::from_secs(2);
 
@@ -45,7 +47,8 @@ struct ProgressSample {
 }
 
 impl World<'_> {
-    /// Whether the sound members that do not stay broken are a majority. Always false with legacy members, which have no time bound.
+    /// Whether the sound members that do not stay broken are a majority. Always false with legacy members,
+    /// which have no time bound.
     pub(crate) fn has_sound_majority(&self) -> bool {
         let counts =
             |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
@@ -103,7 +106,8 @@ impl World<'_> {
                 conditions.hung_disk = until;
                 "has a disk that hangs"
             }
-            // GUARANTEES covers a hung application only with the switches of a new service. Without them, such a primary is not replaced.
+            // GUARANTEES covers a hung application only with the switches of a new service. Without them,
+            // such a primary is not replaced.
             4 if self.plan.all_watch_execution() => {
                 conditions.hung_execution = until;
                 "has an application that hangs"
@@ -123,8 +127,9 @@ impl World<'_> {
             _ => "runs",
         };
         self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
-        // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so a slower packet may never
-        // arrive. `docs/spec/differences.md` names this weakness of a ported service's defaults.
+        // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so
+        // a slower packet may never arrive. `docs/spec/differences.md` names this weakness of a ported
+        // service's defaults.
         let may_disturb = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
         if may_disturb && (what == "runs" || self.rng.chance(500)) {
             self.break_links(node, until);
@@ -164,13 +169,16 @@ impl World<'_> {
         let plan = &self.plan;
         let copies = u32::try_from(copies.min(4)).unwrap_or(0);
         let bytes = plan.long_packet_takes * 4 + (MAX_COPY_TIME + plan.copy_takes) * copies;
-        // A sound source whose connection has died costs two timeouts: the learner avoids it for a second one, even if needed [XFER-53].
+        // A sound source whose connection has died costs two timeouts: the learner avoids it for a second
+        // one, even if needed [XFER-53].
         let cost = |(source, timeout): (&usize, &Duration)| {
             *timeout * if self.outside.contains(source) { 1 } else { 2 }
         };
-        // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which sources were silent.
+        // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which
+        // sources were silent.
         let silence = self.silent_sources.iter().map(cost).sum::<Duration>() * (1 + copies);
-        // A member may load its state and each copy, and a checkpoint may stop its execution before an election and after it.
+        // A member may load its state and each copy, and a checkpoint may stop its execution before an
+        // election and after it.
         let calls =
             (plan.durations.load + plan.durations.digest) * (1 + copies) + plan.durations.checkpoint() * 2;
         silence

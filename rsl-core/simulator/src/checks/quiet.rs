@@ -1,4 +1,5 @@
-//! The end of a run without faults: the library's own work must keep to its share under a light load, and must end in an idle set.
+//! The end of a run without faults: the library's own work must keep to its share under a light load, and
+//! must end in an idle set.
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ const MIN_LENGTH: Duration = Duration::from_secs(20);
 const MIN_DIGESTS: u32 = 20;
 /// The number of requests under load.
 const REQUESTS: u32 = 20;
-/// SERVICES promises a digest every two seconds at most, and that they take a hundredth of the time. A clock may be a tenth fast.
+/// SERVICES promises a digest every two seconds at most, and that they take a hundredth of the time. A clock
+/// may be a tenth fast.
 const DIGEST_INTERVAL: Duration = Duration::from_millis(1_800);
 const DIGEST_SHARE: u32 = 90;
-/// The digests that the time before the phase may still cause: one under way, one for the last commands, and one for a member that has
-/// left that out.
+/// The digests that the time before the phase may still cause: one under way, one for the last commands, and
+/// one for a member that has left that out.
 const LATE_DIGESTS: u64 = 3;
 /// A digest takes a request and its record. An empty vote may follow each.
 const DECREES_PER_DIGEST: u64 = 4;
@@ -51,7 +53,8 @@ impl World<'_> {
         }
     }
 
-    /// Without fast fail-over, empty votes are the only heartbeats, so they never end. Checkpoints by time need them too.
+    /// Without fast fail-over, empty votes are the only heartbeats, so they never end. Checkpoints by time
+    /// need them too.
     fn can_rest(&self) -> bool {
         let plan = &self.plan;
         plan.all_have_fast_failover()

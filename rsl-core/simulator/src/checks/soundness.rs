@@ -1,6 +1,7 @@
 //! The fault model of `docs/GUARANTEES.md`: which members are sound, and when the set has to serve.
 //!
-//! The simulator tracks this itself. It knows what it has taken from a directory, and does not ask the engine.
+//! The simulator tracks this itself. It knows what it has taken from a directory, and does not ask the
+//! engine.
 
 use crate::plan::node_of;
 use crate::world::World;
@@ -58,8 +59,8 @@ impl World<'_> {
         self.is_intact(node) && self.nodes[node].soundness == Soundness::Sound
     }
 
-    /// The voters of each configuration that the set depends on. These are the newest one and its predecessors, back to the latest in which
-    /// a member selected by `counts` has voted.
+    /// The voters of each configuration that the set depends on. These are the newest one and its
+    /// predecessors, back to the latest in which a member selected by `counts` has voted.
     fn needed_configurations(&self, counts: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
         let mut needed = Vec::new();
         for (number, _, members) in self.checker.history.configurations().rev() {
@@ -79,7 +80,8 @@ impl World<'_> {
         self.needed_configurations(&counts).iter().all(|nodes| others(nodes) <= nodes.len() / 2)
     }
 
-    /// Whether the members that `counts` selects are a majority, in every configuration that the set depends on.
+    /// Whether the members that `counts` selects are a majority, in every configuration that the set depends
+    /// on.
     pub(crate) fn has_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
         let counted = |nodes: &[usize]| nodes.iter().filter(|node| counts(**node)).count();
         self.needed_configurations(&counts).iter().all(|nodes| counted(nodes) > nodes.len() / 2)
@@ -96,8 +98,8 @@ impl World<'_> {
         self.absent.is_empty() && self.plan.liar.is_none() && !self.nodes.iter().any(|node| node.is_stranded)
     }
 
-    /// Whether the admission of a member may have to wait until a majority decides something: a change of members that an intact replica
-    /// has accepted, or a decree whose vote only that member has held.
+    /// Whether the admission of a member may have to wait until a majority decides something: a change of
+    /// members that an intact replica has accepted, or a decree whose vote only that member has held.
     pub(crate) fn returns_need_a_majority(&self) -> bool {
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted);
         let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
@@ -115,8 +117,8 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run and every majority
-    /// includes an intact one.
+    /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run
+    /// and every majority includes an intact one.
     pub(crate) fn must_serve(&self) -> bool {
         let runs = |node: usize| !self.absent.contains(&node) && !self.nodes[node].is_stranded;
         self.has_majority(|node| runs(node) && self.is_intact(node))
@@ -125,14 +127,16 @@ impl World<'_> {
                 && self.meets_every_majority(|node| self.is_intact(node)))
     }
 
-    /// Whether these nodes may be the next members. With a liar, which at worst counts as silent, the sound ones must be a majority.
+    /// Whether these nodes may be the next members. With a liar, which at worst counts as silent, the sound
+    /// ones must be a majority.
     pub(crate) fn can_follow(&self, members: &[usize]) -> bool {
         self.plan.liar.is_none()
             || members.iter().filter(|node| self.is_sound(**node)).count() > members.len() / 2
     }
 
-    /// Whether other members would still show that each configuration has a history, if this node lost everything. Otherwise the members
-    /// look like a new set. A majority can found the first configuration, and later ones need all their members.
+    /// Whether other members would still show that each configuration has a history, if this node lost
+    /// everything. Otherwise the members look like a new set. A majority can found the first configuration,
+    /// and later ones need all their members.
     pub(crate) fn leaves_a_witness(&self, node: usize, from_configuration: u32) -> bool {
         let is_witnessed = |(number, first, members): (u32, Decree, &MemberSet)| {
             let nodes = voters_of(members);

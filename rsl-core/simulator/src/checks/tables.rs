@@ -13,8 +13,8 @@ impl World<'_> {
         }
     }
 
-    /// Runs after a turn, when the node has read its sockets. A table that only grows would need thousands of faults to fill, so the
-    /// first entry that stays behind is a violation [V7-27].
+    /// Runs after a turn, when the node has read its sockets. A table that only grows would need thousands of
+    /// faults to fill, so the first entry that stays behind is a violation [V7-27].
     pub(crate) fn check_tables(&mut self, end: End) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         match process.node.known_connections().iter().find(|known| !process.connections.contains(&known.0)) {

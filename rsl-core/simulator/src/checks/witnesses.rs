@@ -1,4 +1,5 @@
-//! Who could know that a directory has lost data. The simulator tracks this from the messages that it delivers.
+//! Who could know that a directory has lost data. The simulator tracks this from the messages that it
+//! delivers.
 //!
 //! A loss is injected whether or not anybody could know. This account says which excuse it has, until a slip
 //! hands that question to `faults/belonging/account.rs`.
@@ -17,9 +18,11 @@ use rsl_core_protocol::wire::{Kind, Message, Named};
 /// What the others have been told of the directory of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Witnesses {
-    /// For each other node: its run that received the last summary, when that was, and the generation and decree in the summary.
+    /// For each other node: its run that received the last summary, when that was, and the generation and
+    /// decree in the summary.
     told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
-    /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its last decree.
+    /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its
+    /// last decree.
     old: Option<(u32, (u64, Decree))>,
     /// Too few members could notice that the directory is old.
     is_unnoticed: bool,

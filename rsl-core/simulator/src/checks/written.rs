@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use rsl_core_protocol::types::{Decree, Instant};
 
-/// `progress.dat` must show a chosen decree after a log write that comes this much later, even with a slow clock.
+/// `progress.dat` must show a chosen decree after a log write that comes this much later, even with a slow
+/// clock.
 const PROGRESS_LAG: Duration = Duration::from_millis(300);
 
-/// The simulator's own record of what `progress.dat` must show. It has one entry for each turn of a voter whose records are durable: the
-/// time of the turn, and the last decree that the voter knew to be chosen.
+/// The simulator's own record of what `progress.dat` must show. It has one entry for each turn of a voter
+/// whose records are durable: the time of the turn, and the last decree that the voter knew to be chosen.
 #[derive(Debug, Default)]
 pub(crate) struct Written(Vec<(Instant, Decree)>);
 

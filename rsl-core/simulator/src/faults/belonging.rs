@@ -1,9 +1,11 @@
 //! Who counts as a member of a set, and of which history, when an operator makes *slips*.
 //!
-//! After a slip an id may occur twice, members may have different lists, and histories may fork for good reasons. The checker's rules about
-//! the one history then have no meaning, so the first slip that is injected ends them: the run is *mixed up*. The rules below hold
-//! throughout a run with slips. They judge by what clients and operators see, and the simulator decides from its own records whether any
-//! member could have noticed a slip. Everything else runs as usual: the processes, the network, the clients and the other faults.
+//! After a slip an id may occur twice, members may have different lists, and histories may fork for good
+//! reasons. The checker's rules about the one history then have no meaning, so the first slip that is
+//! injected ends them: the run is *mixed up*. The rules below hold throughout a run with slips. They judge by
+//! what clients and operators see, and the simulator decides from its own records whether any member could
+//! have noticed a slip. Everything else runs as usual: the processes, the network, the clients and the other
+//! faults.
 //!
 //! | file | duty |
 //! |---|---|

@@ -49,7 +49,8 @@ impl Decay {
 }
 
 impl World<'_> {
-    /// Damages a log or a checkpoint of a running member. Returns whether there was one that `may_hit` allows.
+    /// Damages a log or a checkpoint of a running member. Returns whether there was one that `may_hit`
+    /// allows.
     pub(crate) fn rot(&mut self, node: usize, harm: Harm, may_hit: impl Fn(FileName) -> bool) -> bool {
         if self.end(node).is_none() || !self.may_lose(node) {
             return false;

@@ -1,5 +1,5 @@
-//! The mistakes of a service, and an operator who follows the manual. The other faults of the plan continue meanwhile, and the healing
-//! waits until the incident is over.
+//! The mistakes of a service, and an operator who follows the manual. The other faults of the plan continue
+//! meanwhile, and the healing waits until the incident is over.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,21 +21,25 @@ use rsl_core_storage::{Disk, read_execution, read_repairs};
 
 /// The pause between two steps of the operator.
 const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
-/// How long the operator waits for a step to take effect, such as for all members to fail at a poison command.
+/// How long the operator waits for a step to take effect, such as for all members to fail at a poison
+/// command.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(20);
 /// An incident must be over this long after the safety phase, plus the time limit of the liveness phase.
 const INCIDENT_TIMEOUT: Duration = Duration::from_secs(600);
-/// While only an incident delays the healing, the clients leave at most about this many requests open at a member.
+/// While only an incident delays the healing, the clients leave at most about this many requests open at a
+/// member.
 const MAX_OPEN_REQUESTS: usize = 200;
 
 /// The progress of the plan's incident.
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     pub(crate) mended: Mended,
-    /// The other faults have ended, because they have kept the operator from finishing for half of the time limit.
+    /// The other faults have ended, because they have kept the operator from finishing for half of the time
+    /// limit.
     pub(crate) is_calm: bool,
     is_open: bool,
-    /// The token of the request with the mistake, when it was submitted, and the newest proposed decree at that time.
+    /// The token of the request with the mistake, when it was submitted, and the newest proposed decree at
+    /// that time.
     token: u64,
     submitted_at: Option<Instant>,
     pub(crate) proposed: Decree,
@@ -76,8 +80,9 @@ impl World<'_> {
         self.course.is_open && self.now > Instant(0) + self.plan.safety
     }
 
-    /// Whether the clients wait, because the safety phase is over and the set commits less than they submit. The primary's queue would
-    /// otherwise grow to many minutes, and the requests of a repair wait in that queue like any others.
+    /// Whether the clients wait, because the safety phase is over and the set commits less than they submit.
+    /// The primary's queue would otherwise grow to many minutes, and the requests of a repair wait in that
+    /// queue like any others.
     pub(crate) fn do_clients_wait(&self) -> bool {
         let is_overloaded = |node| self.checker.open_requests(node).nth(MAX_OPEN_REQUESTS).is_some();
         self.is_healing_overdue() && (0..self.nodes.len()).any(is_overloaded)
@@ -110,7 +115,8 @@ impl World<'_> {
         }
     }
 
-    /// Handles a member that its build has stopped. If the build is too old, the operator installs a newer one, as the message says.
+    /// Handles a member that its build has stopped. If the build is too old, the operator installs a newer
+    /// one, as the message says.
     pub(crate) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             self.roll_forward(node, why);
@@ -126,7 +132,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Checks that a node reports no difference unless one was planted, and that it names only the planted position.
+    /// Checks that a node reports no difference unless one was planted, and that it names only the planted
+    /// position.
     pub(crate) fn check_service(&mut self, node: usize) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             return self.check_release(node);
@@ -201,7 +208,8 @@ impl World<'_> {
             return Err(Violation::new("incident", text));
         }
         if self.is_healing_overdue() {
-            // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
+            // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get
+            // past the incident either.
             for node in &self.nodes {
                 node.disk.set_broken(false);
             }
@@ -231,7 +239,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Submits the request with the mistake once. Returns true if that request was lost, which ends the incident.
+    /// Submits the request with the mistake once. Returns true if that request was lost, which ends the
+    /// incident.
     fn plant(&mut self, start: &[u8]) -> bool {
         if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * OPERATOR_TIMEOUT) {
             // The request may still be queued at the primary.
@@ -287,7 +296,8 @@ impl World<'_> {
             && are_ahead.iter().all(|ahead| *ahead == Some(false))
     }
 
-    /// Orders the members that report a difference, one at a time, to take the state of a working member. Returns true when all agree.
+    /// Orders the members that report a difference, one at a time, to take the state of a working member.
+    /// Returns true when all agree.
     fn take_states(&mut self, position: Position) -> bool {
         let Some(all) = self.members().collect::<Option<Vec<_>>>() else { return false };
         let local = |process: &Process| process.clock.shows(self.now);
@@ -297,7 +307,8 @@ impl World<'_> {
         let repairing =
             (0..all.len()).find(|node| all[*node].node.findings(local(all[*node])).is_under_repair);
         if let Some(node) = repairing {
-            // The member or its source may have stopped since, because a majority has got the other state. It then needs a new order.
+            // The member or its source may have stopped since, because a majority has got the other state. It
+            // then needs a new order.
             let pending =
                 read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default().pending;
             let is_stuck = (0..all.len()).any(|other| {
@@ -350,7 +361,8 @@ impl World<'_> {
         Some(Position { decree: unfinished.decree, index: unfinished.index? }).filter(|_| why == "poison")
     }
 
-    /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a failure.
+    /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a
+    /// failure.
     fn run_tool(&mut self, node: usize, tool: impl FnOnce(&Arc<dyn Disk>, &Path) -> std::io::Result<()>) {
         self.crash(node, Crash::Kill, Duration::from_millis(50));
         let result = tool(&self.disk_of(node), Path::new(DIRECTORY));
@@ -359,7 +371,8 @@ impl World<'_> {
         });
     }
 
-    /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a state that includes the command.
+    /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a
+    /// state that includes the command.
     fn skip_alone(&mut self, node: usize) -> bool {
         let ended = self.has_ended_at(node);
         self.checker.population.planted.extend(ended);
@@ -389,7 +402,8 @@ impl World<'_> {
         let Some(position) = self.checker.population.planted.first().copied() else {
             return self.plant(POISON);
         };
-        // A member that lacks a state cannot reach the command, so it is left out like any member that has not failed there.
+        // A member that lacks a state cannot reach the command, so it is left out like any member that has
+        // not failed there.
         let cannot_apply = |node: &usize| {
             let lacks_state = |process: &Process| {
                 process.state.progress.lacks_state() || process.node.status().configuration == 0

@@ -36,7 +36,8 @@ impl World<'_> {
             // The operator takes each step once, so none follows a crash.
             Fault::Step(_) if target.is_some() => self.skip(),
             Fault::Step(step) => return self.take_step(&step),
-            // Only the one history can tell what a new set must have, and whether a directory has never voted.
+            // Only the one history can tell what a new set must have, and whether a directory has never
+            // voted.
             Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. } if self.is_mixed_up() => {
                 self.skip()
             }
@@ -128,7 +129,8 @@ impl World<'_> {
             }
             Fault::Relinquish => {
                 for end in self.open() {
-                    // A legacy primary that sees a higher ballot while it relinquishes never works again [HARD-317].
+                    // A legacy primary that sees a higher ballot while it relinquishes never works
+                    // again [HARD-317].
                     if !self.is_legacy(end.node) {
                         self.relinquish(end);
                     }
@@ -202,7 +204,8 @@ impl World<'_> {
                 None => {}
             },
             Fault::CopyState { node, source } => return self.copy_state(node, source),
-            // The lie waits until the other first members are sound, because a new directory relies on every member's answer [HARD-395].
+            // The lie waits until the other first members are sound, because a new directory relies on every
+            // member's answer [HARD-395].
             Fault::Misreport { node, .. }
                 if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
             {
@@ -213,7 +216,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// May block a node's messages right after it changes its role. Faults at random times seldom hit that moment.
+    /// May block a node's messages right after it changes its role. Faults at random times seldom hit that
+    /// moment.
     pub(crate) fn interrupt(&mut self, node: usize) {
         if self.is_healed() || self.course.is_calm || !self.rng.chance(self.plan.interruptions) {
             return;
@@ -263,8 +267,9 @@ impl World<'_> {
         }
     }
 
-    /// Gives a primary its last request, and lets the operator end it later. Only a primary without other pending input qualifies: it might
-    /// otherwise step down, refuse the request, and accept others when it is primary again.
+    /// Gives a primary its last request, and lets the operator end it later. Only a primary without other
+    /// pending input qualifies: it might otherwise step down, refuse the request, and accept others when it
+    /// is primary again.
     fn drain(&mut self, lasts: Duration) -> Check {
         let mut open = self.open();
         open.retain(|end| {
@@ -300,7 +305,8 @@ impl World<'_> {
         }
     }
 
-    /// The operator sends a Bootstrap call to one of the first members, and repeats that until a decree is chosen.
+    /// The operator sends a Bootstrap call to one of the first members, and repeats that until a decree is
+    /// chosen.
     pub(crate) fn bootstrap(&mut self) {
         if self.checker.history.last_chosen() > Decree::ZERO {
             return;

@@ -75,8 +75,8 @@ impl World<'_> {
         self.counts.skipped += 1;
     }
 
-    /// Whether the set could notice that this node's disk was wiped. The sole founder of a set that has grown notices it
-    /// because the other members connect to it.
+    /// Whether the set could notice that this node's disk was wiped. The sole founder of a set that has grown
+    /// notices it because the other members connect to it.
     pub(crate) fn would_notice_wipe(&self, node: usize) -> bool {
         self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
     }
@@ -104,7 +104,8 @@ impl World<'_> {
         }
     }
 
-    /// Deletes the store of a node that is down. The member counts as having lost data until it has a state again.
+    /// Deletes the store of a node that is down. The member counts as having lost data until it has a state
+    /// again.
     pub(crate) fn empty_store(&mut self, node: usize) {
         self.nodes[node].store.wipe();
         self.nodes[node].has_lost_store = true;
@@ -133,8 +134,9 @@ impl World<'_> {
             && known.disk.highest_decree() == Decree::ZERO
     }
 
-    /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a primary connects to it, because
-    /// nothing else tells it that its set exists. A frozen primary connects to nobody.
+    /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a
+    /// primary connects to it, because nothing else tells it that its set exists. A frozen primary connects
+    /// to nobody.
     pub(crate) fn gets_founding_list(&self, node: usize) -> bool {
         let calls = |other: &crate::world::Node| {
             other.process.as_ref().is_some_and(|run| {

@@ -1,15 +1,16 @@
 //! A liar: a member that reports one wrong value, and is correct in everything else.
 //!
-//! No majority protocol survives a wrong acknowledgement, promise, proposal or decision, so these stay correct. The answer to
-//! a consistent read says how far the member's log reaches, so it counts as an acknowledgement. All other values are hints,
-//! and only hints may be wrong here [HARD-391].
+//! No majority protocol survives a wrong acknowledgement, promise, proposal or decision, so these stay
+//! correct. The answer to a consistent read says how far the member's log reaches, so it counts as an
+//! acknowledgement. All other values are hints, and only hints may be wrong here [HARD-391].
 
 use crate::rng::Rng;
 use rsl_core_protocol::engine::Status;
 use rsl_core_protocol::types::{Ballot, Decree, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Join, Kind, LogRange, Message};
 
-/// Whether the message answers a consistent read, or the inquiry of a member that wants to know whether it may vote.
+/// Whether the message answers a consistent read, or the inquiry of a member that wants to know whether it
+/// may vote.
 fn answers_a_read(message: &Message) -> bool {
     matches!(message.kind(), Kind::ReadIndexResponse | Kind::InquiryResponse)
 }
@@ -66,11 +67,12 @@ impl Misreport {
         Misreport { value, wrong }
     }
 
-    /// The message that the member sends instead of `message`, or `None` if that cannot be encoded. `status` is the member's real state,
-    /// and `begins` is the first decree of its configuration.
+    /// The message that the member sends instead of `message`, or `None` if that cannot be encoded. `status`
+    /// is the member's real state, and `begins` is the first decree of its configuration.
     pub(crate) fn apply(self, message: &Message, status: &Status, begins: Decree) -> Option<Message> {
         let mut said = message.clone();
-        // This special age claims that the newest vote is chosen. That is a decision, so the answer stays correct [V7-29].
+        // This special age claims that the newest vote is chosen. That is a decision, so the answer stays
+        // correct [V7-29].
         if matches!(message, Message::StatusResponse(response) if response.last_received_ago == i64::MIN) {
             return Some(said);
         }
@@ -118,7 +120,8 @@ impl Misreport {
         u32::try_from(self.number(right.into(), 1 << 22)).unwrap_or(u32::MAX)
     }
 
-    /// The member claims another configuration: it sends an invitation to that one in place of each acknowledgement.
+    /// The member claims another configuration: it sends an invitation to that one in place of each
+    /// acknowledgement.
     fn configuration(self, said: &mut Message, status: &Status, begins: Decree) {
         let number = self.configuration_number(status.configuration);
         if let Message::VoteAccepted(header) = said {
@@ -131,7 +134,8 @@ impl Misreport {
         }
     }
 
-    /// The member claims that a configuration is defunct, and sends that claim in place of its answers to votes and Prepares.
+    /// The member claims that a configuration is defunct, and sends that claim in place of its answers to
+    /// votes and Prepares.
     fn defunct(self, said: &mut Message, status: &Status) {
         let number = self.configuration_number(status.configuration);
         let answers = matches!(

@@ -1,4 +1,5 @@
-//! A new build of the service, which an operator rolls out as the manual says and takes back. All other faults of the plan continue.
+//! A new build of the service, which an operator rolls out as the manual says and takes back. All other
+//! faults of the plan continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +27,8 @@ pub(crate) struct Release {
     check_ends_at: Instant,
     /// The last decree that was proposed when the last member was rolled back.
     rolled_back_at: Decree,
-    /// For each primary and each voter with an older build and a sound state: the last proposed decree when the primary began to hear it.
+    /// For each primary and each voter with an older build and a sound state: the last proposed decree when
+    /// the primary began to hear it.
     heard_since: BTreeMap<(usize, usize), Decree>,
     /// How many records of a spoiled state have been checked.
     checked_records: usize,
@@ -95,7 +97,8 @@ impl World<'_> {
         Ok(is_over)
     }
 
-    /// Runs `rsl choose-state`, as the messages say. The operator knows the right state, and names a member with the earlier build.
+    /// Runs `rsl choose-state`, as the messages say. The operator knows the right state, and names a member
+    /// with the earlier build.
     fn choose_state(&mut self, is_advised: bool) {
         let has_state = |node: &usize| {
             let known = &self.nodes[*node];
@@ -120,7 +123,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether all members work, and have confirmed their state since the rollback. It must then be the right one [V7-63].
+    /// Whether all members work, and have confirmed their state since the rollback. It must then be the right
+    /// one [V7-63].
     fn is_rollback_complete(&mut self) -> Result<bool, Violation> {
         let is_confirmed = |process: &Process| {
             let report = process.node.findings(process.clock.shows(self.now)).service;
@@ -146,7 +150,8 @@ impl World<'_> {
         }
     }
 
-    /// Notes a case of "What nobody can detect": the only voter starts with a bad build, and no digest in its log follows the mistake.
+    /// Notes a case of "What nobody can detect": the only voter starts with a bad build, and no digest in its
+    /// log follows the mistake.
     pub(crate) fn note_start_of_release(&mut self, node: usize) {
         let (Some((flaw, past)), Some(process)) = (self.nodes[node].build.flaw, &self.nodes[node].process)
         else {
@@ -191,7 +196,8 @@ impl World<'_> {
         }
     }
 
-    /// The set has adopted the version of the bad build, so the operator gives the repaired build that version too.
+    /// The set has adopted the version of the bad build, so the operator gives the repaired build that
+    /// version too.
     pub(crate) fn roll_forward(&mut self, node: usize, why: &str) {
         let set =
             why.strip_prefix("the set has version ").and_then(|rest| rest.split(' ').next()?.parse().ok());
@@ -201,13 +207,15 @@ impl World<'_> {
         build.version = build.version.max(self.course.sound_version);
     }
 
-    /// Checks that a sound build never gets a spoiled state, and that a member stops only if its state or the log is spoiled [V7-58] [V7-59].
+    /// Checks that a sound build never gets a spoiled state, and that a member stops only if its state or the
+    /// log is spoiled [V7-58] [V7-59].
     pub(crate) fn check_release(&mut self, node: usize) -> Check {
         self.check_digest_records(node)?;
         let (build, Some(process)) = (&self.nodes[node].build, &self.nodes[node].process) else {
             return Ok(());
         };
-        // "What nobody can detect": all members have applied the commands in the same wrong way, and the version has risen.
+        // "What nobody can detect": all members have applied the commands in the same wrong way, and the
+        // version has risen.
         let has_risen = process
             .machine
             .service()

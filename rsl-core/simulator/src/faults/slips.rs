@@ -1,4 +1,5 @@
-//! What operators do by mistake: an old directory returns, a backup is restored beside living members, files are deleted.
+//! What operators do by mistake: an old directory returns, a backup is restored beside living members, files
+//! are deleted.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,11 +24,12 @@ const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) struct Slips {
     /// A copy of the directory that will be put back, and the number of the configuration when it was made.
     shelved: Option<(SimDisk, u32)>,
-    /// The directory was restored from a backup of this decree, and so belongs to another set. `was_restored` stays set afterwards,
-    /// because its messages may arrive much later.
+    /// The directory was restored from a backup of this decree, and so belongs to another set. `was_restored`
+    /// stays set afterwards, because its messages may arrive much later.
     restored: Option<Decree>,
     was_restored: bool,
-    /// `Some` from the deletion of files under the running replica until it has replaced them. True once it has noticed.
+    /// `Some` from the deletion of files under the running replica until it has replaced them. True once it
+    /// has noticed.
     deleted: Option<bool>,
     /// The time by which the replica must have noticed the deletion.
     looks_at: Instant,
@@ -54,7 +56,8 @@ pub(crate) fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
     read_record(disk, Path::new(DIRECTORY)).ok().flatten()
 }
 
-/// Whether the replica has replaced its deleted files. All logs were deleted, so any log that continues a checkpoint is a new one.
+/// Whether the replica has replaced its deleted files. All logs were deleted, so any log that continues a
+/// checkpoint is a new one.
 fn has_new_files(disk: &SimDisk) -> bool {
     let files = Listing::read(disk, Path::new(DIRECTORY)).unwrap_or_default();
     files
@@ -71,7 +74,8 @@ impl World<'_> {
         (number, members.clone())
     }
 
-    /// Keeps a copy of a node's disk, to put it back later. With `is_late`, the node runs on an empty disk meanwhile.
+    /// Keeps a copy of a node's disk, to put it back later. With `is_late`, the node runs on an empty disk
+    /// meanwhile.
     pub(crate) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
         if !self.is_sound(node)
             || !self.may_lose(node)
@@ -109,7 +113,8 @@ impl World<'_> {
         self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
     }
 
-    /// A damaged identity file loses the directory's generation, so the others may take the directory for an old one.
+    /// A damaged identity file loses the directory's generation, so the others may take the directory for an
+    /// old one.
     pub(crate) fn note_generation_loss(&mut self, node: usize) {
         // The warning about that file makes the operator check the directory, and undo a restore.
         if read_lineage(&self.nodes[node].disk, Path::new(DIRECTORY)).is_err() {
@@ -121,7 +126,8 @@ impl World<'_> {
         }
     }
 
-    /// Replaces the directory of a node by one that is restored from a backup of a running member, for the same members.
+    /// Replaces the directory of a node by one that is restored from a backup of a running member, for the
+    /// same members.
     pub(crate) fn restore_one(&mut self, own: usize, lasts: Duration) -> Check {
         let (_, members) = self.present_configuration();
         let mut station = Workstation::new(self.rng.bits());
@@ -240,7 +246,8 @@ impl World<'_> {
         }
         known.slips.deleted =
             known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
-        // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the deadline.
+        // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the
+        // deadline.
         let stands_until =
             process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
         known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + DELETION_NOTICE_TIMEOUT);

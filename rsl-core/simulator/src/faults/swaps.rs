@@ -1,4 +1,5 @@
-//! A legacy member is swapped to this library, swapped back, perhaps re-imaged while it is legacy, and swapped again [V7-48].
+//! A legacy member is swapped to this library, swapped back, perhaps re-imaged while it is legacy, and
+//! swapped again [V7-48].
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,13 +15,15 @@ impl World<'_> {
         self.checker.is_legacy(node)
     }
 
-    /// Before a start, the operator may swap a node that began as legacy, in either direction, if it has run since its last swap.
+    /// Before a start, the operator may swap a node that began as legacy, in either direction, if it has run
+    /// since its last swap.
     pub(crate) fn swap(&mut self, node: usize) {
         let known = &self.nodes[node];
         let directory = Path::new(DIRECTORY);
         let is_guarded = known.disk.open(&directory.join(LEGACY_GUARD_FILE), OpenMode::Read).is_ok();
         let may_swap = self.plan.node.swaps && self.plan.models[node] && known.swapped_in < known.incarnation;
-        // The operator swaps only a sound directory back, because `rsl check-upgrade` warns about one that has lost data.
+        // The operator swaps only a sound directory back, because `rsl check-upgrade` warns about one that
+        // has lost data.
         let is_whole = self.is_legacy(node) || (self.is_sound(node) && !known.disk.has_been_harmed());
         if !may_swap || is_guarded || !is_whole || !self.rng.chance(600) {
             return;
@@ -31,7 +34,8 @@ impl World<'_> {
         self.trace
             .note(self.now, &[37, node as u64], || format!("node {node} is swapped; legacy: {is_legacy}"));
         if !is_legacy {
-            // If the legacy library has written nothing, the start cannot tell that it has run, and keeps the directory's identity.
+            // If the legacy library has written nothing, the start cannot tell that it has run, and keeps the
+            // directory's identity.
             let files = Listing::read(&self.nodes[node].disk, directory).unwrap_or_default();
             let written = files.logs.last().and_then(|log| files.modified(FileName::Log(*log)));
             let noted = files.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
@@ -39,7 +43,8 @@ impl World<'_> {
             self.identity_is_lost |= !has_run && self.knows_identity(node);
             return;
         }
-        // Re-imaging deletes only this library's files. A wiped legacy member is unsafe until it has caught up, and then looks like this.
+        // Re-imaging deletes only this library's files. A wiped legacy member is unsafe until it has caught
+        // up, and then looks like this.
         if self.rng.chance(400) {
             let disk = &self.nodes[node].disk;
             // On a failing disk the files stay.

@@ -61,7 +61,8 @@ impl Defaults {
         if is_recommended { Some(Defaults::New) } else { Rng::new(seed, 18).pick(&drawn) }
     }
 
-    /// These defaults with the size limits of `drawn`, because no run is long enough to fill a log of the real size.
+    /// These defaults with the size limits of `drawn`, because no run is long enough to fill a log of the
+    /// real size.
     pub(crate) const fn with_sizes_of(self, drawn: &Settings) -> Settings {
         Settings {
             max_checkpoint_interval: drawn.max_checkpoint_interval,
@@ -72,7 +73,8 @@ impl Defaults {
     }
 }
 
-/// Whether a seed runs what the README recommends: `Replicated` with its defaults. Half of the seeds without legacy members do.
+/// Whether a seed runs what the README recommends: `Replicated` with its defaults. Half of the seeds without
+/// legacy members do.
 pub(super) fn is_recommended(seed: u64) -> bool {
     Rng::new(seed, 20).chance(500)
 }
@@ -92,7 +94,8 @@ impl Plan {
         self
     }
 
-    /// Sets the switches that belong to the defaults. In some plans the members also differ, as during a change of the settings.
+    /// Sets the switches that belong to the defaults. In some plans the members also differ, as during a
+    /// change of the settings.
     pub(super) fn with_defaults(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 19);
         if let Some(defaults) = self.defaults {
@@ -114,7 +117,8 @@ impl Plan {
     /// The defaults that take the place of the plan's settings at one start of a node, if any do.
     pub(crate) fn defaults_of_start(&self, node: usize, rng: &mut Rng) -> Option<Defaults> {
         let other = self.other_defaults.filter(|_| rng.chance(500));
-        // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new service.
+        // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new
+        // service.
         if self.models.get(node) == Some(&true) {
             other.or(self.defaults).map(|_| Defaults::Ported)
         } else {
@@ -122,7 +126,8 @@ impl Plan {
         }
     }
 
-    /// The longest election delay of any member. With drawn settings, a longer retry interval or timeout counts instead.
+    /// The longest election delay of any member. With drawn settings, a longer retry interval or timeout
+    /// counts instead.
     pub(crate) fn slowest_delay(&self) -> Duration {
         let own = &self.settings;
         let steps = [

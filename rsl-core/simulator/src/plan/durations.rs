@@ -1,4 +1,5 @@
-//! How long the calls of the application and the syncs of each disk take. These durations remain after the faults have ended.
+//! How long the calls of the application and the syncs of each disk take. These durations remain after the
+//! faults have ended.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub(crate) struct Durations {
 }
 
 impl Durations {
-    /// The longest time for which a checkpoint stops execution: its save, its proof with two digests, and the digest that covers it.
+    /// The longest time for which a checkpoint stops execution: its save, its proof with two digests, and the
+    /// digest that covers it.
     pub(crate) fn checkpoint(&self) -> Duration {
         self.save + self.load + self.digest * 3
     }
@@ -47,7 +49,8 @@ impl Plan {
         let digest = if self.service.has_digest { digest } else { Duration::ZERO };
         let slow_calls = rng.pick(&[0, 0, 0, 3, 20]);
         self.durations = Durations { save, load, digest, slow_calls, ..self.durations };
-        // Requests may fill a log during one checkpoint. Empty votes and timers do not, or a member would do nothing but save.
+        // Requests may fill a log during one checkpoint. Empty votes and timers do not, or a member would do
+        // nothing but save.
         let pause = self.durations.checkpoint() * 4;
         let settings = &mut self.settings;
         let empty_votes = pause.as_micros() / settings.heartbeat_interval.as_micros();

@@ -24,7 +24,8 @@ pub(crate) enum Stop {
 /// Something that goes wrong, or that an operator does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A replica dies after `fuse` more actions or steps, and `crash` and `down` are drawn anew. With `None` it dies at once.
+    /// A replica dies after `fuse` more actions or steps, and `crash` and `down` are drawn anew. With `None`
+    /// it dies at once.
     Crash { node: usize, crash: Crash, fuse: Option<u32>, down: Duration },
     /// All replicas lose power at once.
     Blackout { down: Duration },
@@ -36,7 +37,8 @@ pub(crate) enum Fault {
     Storm { lasts: Duration },
     /// The connections between two replicas break; what is in flight is lost, or arrives late.
     Reset { a: usize, b: usize, late: bool },
-    /// The connections between a replica and some others stay open, but never deliver anything again. New connections work.
+    /// The connections between a replica and some others stay open, but never deliver anything again. New
+    /// connections work.
     Mute { node: usize, others: Vec<usize> },
     /// Syncs take long.
     SlowDisk { node: usize, lasts: Duration },
@@ -64,7 +66,8 @@ pub(crate) enum Fault {
     Relinquish,
     /// The operator wants this replica as primary.
     Promote { node: usize },
-    /// The operator names `node` as the next primary. The request goes to the present primary, or else to `node` itself.
+    /// The operator names `node` as the next primary. The request goes to the present primary, or else to
+    /// `node` itself.
     HandOver { node: usize, at_primary: bool },
     /// A request whose transmission may outlast the protocol's timeouts.
     LongRequest,
@@ -88,9 +91,11 @@ pub(crate) enum Fault {
     Holes { node: usize, down: Duration },
     /// The replica dies, and comes back without some of its files.
     Lose { node: usize, loss: Loss, down: Duration },
-    /// The directory is copied at once, and the copy replaces it after `lasts`. With `is_late`, the node runs on an empty one meanwhile.
+    /// The directory is copied at once, and the copy replaces it after `lasts`. With `is_late`, the node runs
+    /// on an empty one meanwhile.
     OldDirectory { node: usize, is_late: bool, lasts: Duration },
-    /// The operator restores a backup at one member while the others run, and empties its directory after this time.
+    /// The operator restores a backup at one member while the others run, and empties its directory after
+    /// this time.
     RestoreOne { node: usize, lasts: Duration },
     /// The logs are deleted while the replica runs, and perhaps the checkpoints too.
     DeleteFiles { node: usize, checkpoints: bool },
@@ -226,8 +231,9 @@ pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration
     (at, fault)
 }
 
-/// May draw a liar among the first members: the node, the time from which it lies, and the wrong value. The other members must be a
-/// majority, and not legacy: a legacy replica believes every member, so it would not stay sound for long.
+/// May draw a liar among the first members: the node, the time from which it lies, and the wrong value. The
+/// other members must be a majority, and not legacy: a legacy replica believes every member, so it would not
+/// stay sound for long.
 pub(super) fn lie(
     rng: &mut Rng,
     models: &[bool],

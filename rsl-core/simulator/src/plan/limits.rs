@@ -7,7 +7,8 @@ use crate::rng::Rng;
 use crate::world::disk::Crash;
 use rsl_core_protocol::engine::Limits;
 
-/// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its least value to its default.
+/// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its
+/// least value to its default.
 pub(super) fn limits(seed: u64) -> Limits {
     let rng = &mut Rng::new(seed, 83);
     let mut limits = Limits::DEFAULT;

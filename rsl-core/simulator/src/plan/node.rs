@@ -17,11 +17,12 @@ pub(crate) struct NodePlan {
     pub(crate) scrub_interval: Option<Duration>,
     pub(crate) queue_limit: u64,
     pub(crate) execution_limit: u64,
-    /// Requests bypass the batching and go straight to the engine, in any role. The batching allows the same with the right timing, but
-    /// too seldom to put many votes in flight.
+    /// Requests bypass the batching and go straight to the engine, in any role. The batching allows the same
+    /// with the right timing, but too seldom to put many votes in flight.
     pub(crate) skips_batching: bool,
     pub(crate) waits_for_all_founders: bool,
-    /// The operator swaps legacy members to this library and back. That needs pipelining off, because version 7 prevents the way back.
+    /// The operator swaps legacy members to this library and back. That needs pipelining off, because version
+    /// 7 prevents the way back.
     pub(crate) swaps: bool,
     pub(crate) limits: Limits,
 }

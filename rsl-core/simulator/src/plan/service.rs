@@ -20,22 +20,26 @@ pub(crate) struct Service {
     pub(crate) spaces_checkpoints: bool,
     /// Checkpoints are written from a snapshot.
     pub(crate) saves_aside: bool,
-    /// The application runs on the core of `Replicated`. An application with a state on disk does so even without this flag.
+    /// The application runs on the core of `Replicated`. An application with a state on disk does so even
+    /// without this flag.
     pub(crate) is_replicated: bool,
     pub(crate) is_timed: bool,
     pub(crate) stores_state: bool,
-    /// The application asks for checkpoints from within its execute callback, as a C++ service with a state on disk does.
+    /// The application asks for checkpoints from within its execute callback, as a C++ service with a state
+    /// on disk does.
     pub(crate) saves_like_ported: bool,
     /// Per 1000 loads of a state, how often the store fails during the load.
     pub(crate) dies_in_load: u64,
     /// The share of requests that go to any member, per thousand.
     pub(crate) forwards: u64,
-    /// The service offers a digest of its state. With the next two flags, it is upgraded during the run, and stops if answers differ.
+    /// The service offers a digest of its state. With the next two flags, it is upgraded during the run, and
+    /// stops if answers differ.
     pub(crate) has_digest: bool,
     pub(crate) has_versions: bool,
     pub(crate) stops_for_answers: bool,
     pub(crate) digest_change: Option<DigestChange>,
-    /// Whether the objects of the service's factory may share data. That decides where a checkpoint is proved.
+    /// Whether the objects of the service's factory may share data. That decides where a checkpoint is
+    /// proved.
     pub(crate) objects: Objects,
     pub(crate) stream_memory: usize,
     /// The service has turned `prove_checkpoints` off, unless it has bad releases.
@@ -62,7 +66,8 @@ impl Service {
 pub(crate) enum Incident {
     /// A command makes the application fail at every member, except at `immune`.
     Poison { immune: Option<usize> },
-    /// A command makes the application fail only at this member, and the operator orders a skip there without asking the others.
+    /// A command makes the application fail only at this member, and the operator orders a skip there without
+    /// asking the others.
     BadBuild { node: usize },
     /// A command has a different answer and effect at this member.
     Stray { node: usize },
@@ -168,7 +173,8 @@ impl Plan {
         self.faults.sort_by_key(|(at, _)| *at);
     }
 
-    /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults that lose data.
+    /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults
+    /// that lose data.
     pub(super) fn with_mistakes(mut self, profile: Profile) -> Plan {
         let rng = &mut Rng::new(self.seed, 30);
         let service = &mut self.service;
@@ -198,7 +204,8 @@ impl Plan {
             service.incident =
                 Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
             if service.incident == Some(Incident::Stray { node }) {
-                // Only digests reveal this difference permanently, and members at different versions do not compare digests.
+                // Only digests reveal this difference permanently, and members at different versions do not
+                // compare digests.
                 service.has_digest = true;
                 service.has_versions = false;
             }

@@ -1,4 +1,5 @@
-//! An operator's slips: a few episodes, each a series of steps at random times. `faults/belonging.rs` performs and judges them.
+//! An operator's slips: a few episodes, each a series of steps at random times. `faults/belonging.rs`
+//! performs and judges them.
 
 mod episodes;
 
@@ -18,7 +19,8 @@ const SPARES: usize = 3;
 pub(crate) struct Slips {
     /// The machines from this one on are spares.
     pub(crate) first_spare: usize,
-    /// A replica is told whenever it cannot connect to a peer, as on a network that refuses connections at once.
+    /// A replica is told whenever it cannot connect to a peer, as on a network that refuses connections at
+    /// once.
     pub(crate) reports_refusals: bool,
 }
 
@@ -35,13 +37,15 @@ pub(crate) enum Step {
         host: usize,
         count: u64,
     },
-    /// A change of the members. Without `add` and `remove`, the set enters a new configuration with the same members.
+    /// A change of the members. Without `add` and `remove`, the set enters a new configuration with the same
+    /// members.
     Change {
         add: Option<usize>,
         remove: Option<usize>,
         attempts: u32,
     },
-    /// A second process with the id of a member starts at another address, on an empty directory or on a copy.
+    /// A second process with the id of a member starts at another address, on an empty directory or on a
+    /// copy.
     Twin {
         of: usize,
         has_same_ip: bool,
@@ -102,11 +106,14 @@ pub(crate) enum Step {
         has_same_ids: bool,
         victims: Vec<usize>,
     },
-    /// The second set enters a new configuration with the same members, so that it invites those that it misses.
+    /// The second set enters a new configuration with the same members, so that it invites those that it
+    /// misses.
     ChangeSecondSet,
-    /// The second set comes within reach, and the victims stop. Without `GiveBack`, that lasts until the end of the run.
+    /// The second set comes within reach, and the victims stop. Without `GiveBack`, that lasts until the end
+    /// of the run.
     TakeOver,
-    /// The processes at the victims' addresses end, and the victims return. The rest of the second set keeps connecting to those addresses.
+    /// The processes at the victims' addresses end, and the victims return. The rest of the second set keeps
+    /// connecting to those addresses.
     GiveBack,
 }
 
@@ -171,7 +178,8 @@ impl Plan {
         let is_replicated = rng.chance(500);
         let defaults = if is_replicated || rng.chance(500) { Defaults::New } else { Defaults::Ported };
         let is_new = defaults == Defaults::New;
-        // A ported service gets longer steps, because its elections take so long that nothing would happen between short ones.
+        // A ported service gets longer steps, because its elections take so long that nothing would happen
+        // between short ones.
         let unit = Duration::from_secs(if is_new { 1 } else { 4 });
         let initial = rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
         let mut plan = Plan {
@@ -204,7 +212,8 @@ impl Plan {
         plan.with_episodes(rng, unit, &kinds)
     }
 
-    /// Adds slips to some plans that have other faults. The manual's procedure for an incident needs a set with one history.
+    /// Adds slips to some plans that have other faults. The manual's procedure for an incident needs a set
+    /// with one history.
     pub(super) fn with_slips(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, 40);
         if self.service.incident.is_some() || !rng.chance(200) {
@@ -222,12 +231,14 @@ impl Plan {
         self.with_episodes(rng, unit, &kinds)
     }
 
-    /// Adds the spares, and an episode of each of these kinds. The faults last until the last episode is over.
+    /// Adds the spares, and an episode of each of these kinds. The faults last until the last episode is
+    /// over.
     fn with_episodes(mut self, mut rng: Rng, unit: Duration, kinds: &[Kind]) -> Plan {
         let first_spare = self.size();
         self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
         self.models = vec![false; first_spare + SPARES];
-        // The account knows sets that are founded by lists, and whose members can tell each other what they know.
+        // The account knows sets that are founded by lists, and whose members can tell each other what they
+        // know.
         self.bootstrap = false;
         self.upgrades = false;
         self.lowest = ProtocolVersion::V6;

@@ -1,6 +1,8 @@
-//! Swarm testing: each seed draws its own few kinds of faults and their sizes, from everything that the simulator can do.
+//! Swarm testing: each seed draws its own few kinds of faults and their sizes, from everything that the
+//! simulator can do.
 //!
-//! A run with all kinds at once seldom gets far, because each kind undoes the work of another. No sequence of faults is scripted.
+//! A run with all kinds at once seldom gets far, because each kind undoes the work of another. No sequence of
+//! faults is scripted.
 
 use std::time::Duration;
 
@@ -164,7 +166,8 @@ impl Plan {
             other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(3), max_logs: 1 + rng.index(4) },
             weather,
-            // The load scales with the election delay, so that a run has about as many requests whatever its timers are.
+            // The load scales with the election delay, so that a run has about as many requests whatever its
+            // timers are.
             load: delay * rng.pick(&[1, 3, 3, 10, 30]) / 100,
             reads: rng.pick(&[100, 1000]),
             writes: rng.pick(&[1000, 1000, 100, 20]),
@@ -199,7 +202,8 @@ impl Plan {
         .with_service()
     }
 
-    /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and an operator's mistakes.
+    /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and an
+    /// operator's mistakes.
     fn with_operations(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 14);
         let nodes = self.models.len();

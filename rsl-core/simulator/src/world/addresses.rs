@@ -26,7 +26,8 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
     entries: Vec<Entry>,
-    /// The two sets can reach each other. Until then each has a network of its own, so both may use the same address.
+    /// The two sets can reach each other. Until then each has a network of its own, so both may use the same
+    /// address.
     pub(crate) is_joined: bool,
 }
 
@@ -51,7 +52,8 @@ impl Addresses {
         self.entries[node].is_listening = is_listening;
     }
 
-    /// The machine that `from` reaches at an address of either port. Of two with that address, it is the one that runs.
+    /// The machine that `from` reaches at an address of either port. Of two with that address, it is the one
+    /// that runs.
     pub(crate) fn find(&self, from: usize, address: SocketAddrV4) -> Option<usize> {
         let is_there = |node: &usize| {
             let Entry { member, set, .. } = &self.entries[*node];

@@ -32,7 +32,8 @@ impl World<'_> {
             let has_work = order.has_work(&process.state);
             let lent = applies_on_loop.then(|| order.lend(&process.state)).flatten();
             process.is_lent = lent.is_some();
-            // The execution thread may wake at any time, even while the loop runs a step. It must then find nothing to do.
+            // The execution thread may wake at any time, even while the loop runs a step. It must then find
+            // nothing to do.
             let due = match (lent, order.next(&process.state)) {
                 (Some(step), Due::Nothing) => Due::Step(step),
                 (None, due) if has_work || matches!(due, Due::Nothing) => due,
@@ -202,7 +203,8 @@ impl World<'_> {
         self.check_calls(end)
     }
 
-    /// The callers of a decree have their answers before its digest begins. The loop is told of the decree afterwards.
+    /// The callers of a decree have their answers before its digest begins. The loop is told of the decree
+    /// afterwards.
     fn begin_digest(&mut self, end: End) -> Check {
         self.counts.digests += 1;
         let takes = self.rng.most_of(self.plan.durations.digest);

@@ -17,7 +17,8 @@ use rsl_core_protocol::types::Instant;
 const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 impl World<'_> {
-    /// Whether the start of this node still loads its state. The start itself is a single event, at the end of that time.
+    /// Whether the start of this node still loads its state. The start itself is a single event, at the end
+    /// of that time.
     fn is_loading(&mut self, node: usize) -> bool {
         if self.nodes[node].loaded_at.is_none() {
             let at = self.now + self.rng.most_of(self.plan.durations.load + self.plan.durations.digest);
@@ -57,7 +58,8 @@ impl World<'_> {
         let is_listed = self.is_mixed_up() || self.gets_founding_list(node);
         let known = &mut self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
-        // No power failure during a legacy restart: the legacy library would lose the records that it had begun to overwrite [HARD-371].
+        // No power failure during a legacy restart: the legacy library would lose the records that it had
+        // begun to overwrite [HARD-371].
         if !healed && !is_legacy && self.rng.chance(40) {
             known.disk.arm(self.rng.below(12));
         }

@@ -131,7 +131,8 @@ impl World<'_> {
         self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
     }
 
-    /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few clocks to set its time.
+    /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few
+    /// clocks to set its time.
     pub(crate) fn request(&mut self, end: End, way: Way) -> Result<Option<Bytes>, Violation> {
         let payload = self.payload();
         self.envelope(end, payload, way)
@@ -237,7 +238,8 @@ impl World<'_> {
         }
     }
 
-    /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has accepted it.
+    /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has
+    /// accepted it.
     pub(crate) fn submit_special(&mut self, start: &[u8], argument: &[u8]) -> bool {
         let open = self.open();
         if open.is_empty() {
@@ -251,7 +253,8 @@ impl World<'_> {
         request.is_some_and(|request| self.submit(end, request, Grouping::Batched))
     }
 
-    /// Handles a request that ends without an answer. The core of `Replicated` decides whether it is sent again.
+    /// Handles a request that ends without an answer. The core of `Replicated` decides whether it is sent
+    /// again.
     pub(crate) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
         if Cookie(token).is_none() {
             // It was a request of the library itself.
@@ -300,8 +303,8 @@ impl World<'_> {
         }
     }
 
-    /// A client reads from a random replica, if that is not older than what the client has seen. The state must match the history. The
-    /// client may also begin a consistent read [PROTO-180] [PROTO-183].
+    /// A client reads from a random replica, if that is not older than what the client has seen. The state
+    /// must match the history. The client may also begin a consistent read [PROTO-180] [PROTO-183].
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
         let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };

@@ -1,7 +1,9 @@
-//! A replica's disk: a [`MemDisk`], the random effects of its power failures, and a record of the damage that was done to it.
+//! A replica's disk: a [`MemDisk`], the random effects of its power failures, and a record of the damage that
+//! was done to it.
 //!
-//! A power failure keeps any prefix of the bytes that were appended to a file since its last sync, any of the overwritten pages, and any
-//! prefix of a directory's unsynced name changes. `damage.rs` adds the faults that a correct disk never has.
+//! A power failure keeps any prefix of the bytes that were appended to a file since its last sync, any of the
+//! overwritten pages, and any prefix of a directory's unsynced name changes. `damage.rs` adds the faults that
+//! a correct disk never has.
 
 mod copy;
 mod damage;

@@ -28,7 +28,8 @@ impl World<'_> {
         self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
         let mut down = self.rng.millis(10, 1_000);
         match reason {
-            // A known assertion failure of the legacy library, which a HARD clause describes. The process dies and is restarted.
+            // A known assertion failure of the legacy library, which a HARD clause describes. The process
+            // dies and is restarted.
             StopReason::Panicked(text) if self.is_legacy(node) && text.contains("HARD-") => {
                 self.counts.legacy_deaths += 1;
                 self.excuse(Excuse::LegacyBug, "needless stop");
@@ -114,7 +115,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Ends a process. A write in progress may reach the disk in part. After the healing, the node is down for a second at most.
+    /// Ends a process. A write in progress may reach the disk in part. After the healing, the node is down
+    /// for a second at most.
     pub(crate) fn crash(&mut self, node: usize, crash: Crash, down: Duration) {
         self.keep_down(node, crash, if self.is_healed() { down.min(Duration::from_secs(1)) } else { down });
     }
@@ -163,7 +165,8 @@ impl World<'_> {
         self.start_after(node, down);
     }
 
-    /// Schedules the start of a node. Another fault may follow there, because a machine that has failed is likely to fail again.
+    /// Schedules the start of a node. Another fault may follow there, because a machine that has failed is
+    /// likely to fail again.
     pub(crate) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
         if node < self.plan.size() && !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {

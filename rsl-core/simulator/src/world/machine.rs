@@ -1,4 +1,5 @@
-//! The state machine of a simulated process. It records what the node does with it, and the world checks that afterwards.
+//! The state machine of a simulated process. It records what the node does with it, and the world checks that
+//! afterwards.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
@@ -57,7 +58,8 @@ pub(crate) struct Machine {
     pub(crate) restored_from: Cell<Decree>,
     /// The digest that the application is taking.
     digest: RefCell<Option<DueDigest>>,
-    /// How long a digest takes while the process starts. No other thread runs yet, so such a digest only advances `now`.
+    /// How long a digest takes while the process starts. No other thread runs yet, so such a digest only
+    /// advances `now`.
     pub(crate) start_digest: Cell<Option<Duration>>,
     calls: RefCell<Vec<Call>>,
 }
@@ -135,7 +137,8 @@ impl Machine {
         }
     }
 
-    /// What a reader would see. A state on disk may be ahead of the execution. `None` if the node knows that the state is unusable.
+    /// What a reader would see. A state on disk may be ahead of the execution. `None` if the node knows that
+    /// the state is unusable.
     pub(crate) fn view(&self) -> Option<StateAt> {
         let is_usable =
             self.state.stored.skips_through() < Decree(u64::MAX) && self.state.failure().is_none();
@@ -148,7 +151,8 @@ impl Machine {
         match &self.application {
             Application::Ported(_) => App::load(saved).map(|app| app.digest()),
             Application::Replicated(_) => {
-                // A set that needs a first checkpoint for its new members cannot wait for a digest. No older build loads it [V7-58] [V7-63].
+                // A set that needs a first checkpoint for its new members cannot wait for a digest. No older
+                // build loads it [V7-58] [V7-63].
                 let may_be_first =
                     self.state.configuration.lock().number > 1 && self.restored_from.get() == Decree::ZERO;
                 digest_of_saved(saved, self.may_save_spoiled || may_be_first)

@@ -28,7 +28,8 @@ pub(crate) struct Sockets<'a> {
     pub(crate) peers: &'a [Node],
     pub(crate) announced: &'a BTreeSet<MemberId>,
     pub(crate) last_send: &'a BTreeMap<MemberId, Instant>,
-    /// The clock of the process before it reads its sockets, and when it reads them. They differ after a freeze.
+    /// The clock of the process before it reads its sockets, and when it reads them. They differ after a
+    /// freeze.
     pub(crate) now: Instant,
     pub(crate) read_at: Instant,
     pub(crate) date: Duration,
@@ -184,7 +185,8 @@ impl World<'_> {
         says.apply(message, &process.node.status(), process.begins)
     }
 
-    /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is lost, so nothing may follow.
+    /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is
+    /// lost, so nothing may follow.
     pub(crate) fn connect(&mut self, end: End, to: usize) -> bool {
         let Some(acceptor) = self.end(to).filter(|acceptor| !self.network.is_greeted(end, *acceptor)) else {
             return true;
@@ -252,7 +254,8 @@ impl World<'_> {
         let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
         let connection = ConnectionId(arrival.connection);
         let sender = self.network.addresses.of(arrival.from.node);
-        // A connection comes from an ephemeral port, which says nothing about the port at which its opener listens.
+        // A connection comes from an ephemeral port, which says nothing about the port at which its opener
+        // listens.
         let port = 40_000 + u16::try_from(arrival.connection % 20_000).unwrap_or_default();
         let address =
             if delivery.forward { SocketAddrV4::new(sender.ip, port) } else { protocol_address(sender) };

@@ -1,4 +1,5 @@
-//! The network: connections with an ordered byte stream in each direction. They lose, duplicate, delay and damage packets, and break.
+//! The network: connections with an ordered byte stream in each direction. They lose, duplicate, delay and
+//! damage packets, and break.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -315,7 +316,8 @@ impl Network {
         deliveries
     }
 
-    /// Delivers bytes, and returns the messages of the packets that they complete. A broken packet closes the connection [WIRE-49].
+    /// Delivers bytes, and returns the messages of the packets that they complete. A broken packet closes the
+    /// connection [WIRE-49].
     pub(crate) fn arrive(
         &mut self,
         delivery: &Delivery,
@@ -343,8 +345,9 @@ impl Network {
         loop {
             match decoder.poll() {
                 Ok(Some(message)) => messages.push(message),
-                // A damaged length field can make the decoder wait for ever. Nobody notices that until the connection breaks, as every real
-                // connection does in the end. So the healed network breaks it.
+                // A damaged length field can make the decoder wait for ever. Nobody notices that until the
+                // connection breaks, as every real connection does in the end. So the healed network breaks
+                // it.
                 Ok(None) if self.healed && decoder.buffered() > 0 => {
                     self.close(delivery.connection, false);
                     break;
@@ -359,8 +362,8 @@ impl Network {
         Some(Arrival { from, to, connection: delivery.connection, messages })
     }
 
-    /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection. Any other may also reach a later
-    /// process of the node, on a new connection whose answers nobody reads.
+    /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection.
+    /// Any other may also reach a later process of the node, on a new connection whose answers nobody reads.
     fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
         let Connection { opener, acceptor, .. } = *self.connections.get(&delivery.connection)?;
         let (from, meant) = if delivery.forward { (opener, acceptor) } else { (acceptor, opener) };
@@ -402,7 +405,8 @@ impl Network {
         }
     }
 
-    /// Takes one run, and the node to which its connection has broken, from those that have not been told yet.
+    /// Takes one run, and the node to which its connection has broken, from those that have not been told
+    /// yet.
     pub(crate) fn take_broken(&mut self) -> Option<(End, usize)> {
         self.broken.pop()
     }

@@ -1,7 +1,7 @@
 //! An operator makes a new set from copies of some directories, or from a backup.
 //!
-//! The old set continues to run. The new set runs in a world without faults until it serves, and must then have every decree
-//! that any of the directories had executed.
+//! The old set continues to run. The new set runs in a world without faults until it serves, and must then
+//! have every decree that any of the directories had executed.
 
 mod restore_point;
 mod running;
@@ -44,7 +44,8 @@ impl World<'_> {
         let members = member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size);
         let made = match tool {
             Tool::Restore => {
-                // The logs of one node may not reach back to the backup of another, so the operator tries a few.
+                // The logs of one node may not reach back to the backup of another, so the operator tries a
+                // few.
                 let attempts = if station.rng.chance(750) { 3 } else { 0 };
                 let with_logs = (0..attempts).find_map(|_| {
                     let made = self.make_from_logs(&mut station, &members).transpose();
@@ -120,7 +121,8 @@ impl World<'_> {
         self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
     }
 
-    /// Makes a new set from the directories of the nodes in `left`. `None` if none of them has executed a decree.
+    /// Makes a new set from the directories of the nodes in `left`. `None` if none of them has executed a
+    /// decree.
     fn make_from_directories(
         &self,
         station: &mut Workstation,
@@ -152,7 +154,8 @@ impl World<'_> {
         make(station, best, &members.nodes).map(|()| Some(Source { proved, node, digest: None }))
     }
 
-    /// Makes a new set from a backup of a node in `left`. `None` if none of them runs and has a state to give.
+    /// Makes a new set from a backup of a node in `left`. `None` if none of them runs and has a state to
+    /// give.
     pub(crate) fn make_from_backup(
         &self,
         station: &mut Workstation,

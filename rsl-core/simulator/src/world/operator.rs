@@ -1,4 +1,5 @@
-//! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped ones.
+//! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped
+//! ones.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -39,19 +40,21 @@ pub(crate) struct Change {
     configuration: u32,
     /// The answers of the added members.
     answers: Vec<(End, (StatusResponse, Option<Announcement>))>,
-    /// The answers that the primary has reviewed, and the time since which it has waited for the introductions.
+    /// The answers that the primary has reviewed, and the time since which it has waited for the
+    /// introductions.
     reviewed: Option<(Vec<Probe>, Instant)>,
     /// The introductions have been sent.
     has_introduced: bool,
     token: Option<u64>,
     /// The primary that proposed the change has executed it.
     is_done: bool,
-    /// The nodes that have answered and, without a restart in between, got this primary's introduction or invitation.
+    /// The nodes that have answered and, without a restart in between, got this primary's introduction or
+    /// invitation.
     told: BTreeSet<usize>,
 }
 
-/// The sender and configuration of each invitation among a turn's inputs that names the invited run. Invitations without a run do not
-/// count: they go to all members, and may arrive without the named one.
+/// The sender and configuration of each invitation among a turn's inputs that names the invited run.
+/// Invitations without a run do not count: they go to all members, and may arrive without the named one.
 pub(crate) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
     let invitation = |input: &NodeEvent| match input {
         NodeEvent::Packet(from, Message::Join(join), _) if join.known_run() != 0 => {
@@ -210,7 +213,8 @@ impl World<'_> {
             {
                 change.told.insert(asked);
             }
-            // Answers after the review are ignored: they may come from a restarted process, which the primary does not know.
+            // Answers after the review are ignored: they may come from a restarted process, which the primary
+            // does not know.
             change.answers.extend(
                 change.reviewed.is_none().then_some((End { node: asked, ..from }, (*answer, announcement))),
             );
@@ -218,7 +222,8 @@ impl World<'_> {
         true
     }
 
-    /// Takes the next step of a change, as the driver does: the review of the answers, the introductions, the proposal.
+    /// Takes the next step of a change, as the driver does: the review of the answers, the introductions, the
+    /// proposal.
     pub(crate) fn continue_change(&mut self, index: usize) -> Check {
         let Change { primary, answers, asked, reviewed, has_introduced, told, .. } = &self.changes[index];
         let primary = *primary;
@@ -317,7 +322,8 @@ impl World<'_> {
         self.changes.iter().any(|change| change.is_done && change.told.contains(&node))
     }
 
-    /// The operator vouches for a waiting directory if it has never voted. That is always safe, because it has lost nothing.
+    /// The operator vouches for a waiting directory if it has never voted. That is always safe, because it
+    /// has lost nothing.
     pub(crate) fn vouch(&mut self, node: usize) {
         let known = &self.nodes[node];
         let waits = known
@@ -342,8 +348,9 @@ impl World<'_> {
         }
     }
 
-    /// Vouches for new directories that were not introduced, but only where the manual says that they wait for it. That is when no sound
-    /// majority runs, and in addition a member cannot answer, the sound members are too few, or a change is undecided.
+    /// Vouches for new directories that were not introduced, but only where the manual says that they wait
+    /// for it. That is when no sound majority runs, and in addition a member cannot answer, the sound members
+    /// are too few, or a change is undecided.
     pub(crate) fn vouch_where_needed(&mut self) {
         let has_promised = |run: &Process| run.node.promised() > Ballot::EMPTY;
         let is_begun = self
@@ -364,7 +371,8 @@ impl World<'_> {
                 self.vouch(node);
             }
         }
-        // "In a set of three, both other members must run and have the identity. Otherwise an operator ends the wait."
+        // "In a set of three, both other members must run and have the identity. Otherwise an operator ends
+        // the wait."
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
         if (self.identity_is_lost || !self.absent.is_empty()) && self.now + self.plan.patience() / 2 > until {
             for node in 0..self.nodes.len() {

@@ -46,7 +46,8 @@ fn check_served(node: usize, process: &Process) -> Check {
 }
 
 impl World<'_> {
-    /// Counts down the fuse of a process between two actions. Returns true if the replica dies here, or is already gone.
+    /// Counts down the fuse of a process between two actions. Returns true if the replica dies here, or is
+    /// already gone.
     pub(crate) fn dies(&mut self, end: End) -> bool {
         let Some(process) = self.process(end) else { return true };
         if process.fuse != Some(0) {
@@ -116,7 +117,8 @@ impl World<'_> {
                 if before == after { format!("{after:?}") } else { format!("{before:?} -> {after:?}") };
             format!("node {node} turn: {count} events, {role}, {} actions", actions.len())
         });
-        // As the sole member, a legacy replica can propose a change and leave its configuration in the same turn.
+        // As the sole member, a legacy replica can propose a change and leave its configuration in the same
+        // turn.
         self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
         self.perform(end, actions)?;
         if self.process(end).is_some() {
@@ -136,7 +138,8 @@ impl World<'_> {
         let mut now = clock.shows(self.now);
         let read_at = clock.shows(self.now);
         if process.frozen_until == self.now {
-            // The process froze just before it read its sockets. It then drains them one after the other, in a random order.
+            // The process froze just before it read its sockets. It then drains them one after the other, in
+            // a random order.
             let order = self.rng.bits() | 1;
             now = clock.shows(std::mem::replace(&mut process.frozen_at, self.now));
             sockets.sort_by_key(|event| match event {
@@ -150,7 +153,8 @@ impl World<'_> {
         let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
         let mut sockets =
             Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
-        // Every second turn also runs the steps that a short turn skips, and panics if they have an effect. The others are not checked.
+        // Every second turn also runs the steps that a short turn skips, and panics if they have an effect.
+        // The others are not checked.
         let now = match self.counts.turns % 2 {
             0 => node.checked_turn(&mut sockets, &mut actions),
             _ => node.turn(&mut sockets, &mut actions),
@@ -163,7 +167,8 @@ impl World<'_> {
         Ok(actions)
     }
 
-    /// Checks that no replica knows a later chosen decree than a lease holder, because the holder may answer a read at any moment.
+    /// Checks that no replica knows a later chosen decree than a lease holder, because the holder may answer
+    /// a read at any moment.
     fn check_leases(&self) -> Check {
         let running = || {
             self.nodes.iter().enumerate().filter_map(|(node, known)| Some((node, known.process.as_ref()?)))
@@ -349,7 +354,8 @@ impl World<'_> {
         }
     }
 
-    /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost majorities are expected.
+    /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost
+    /// majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
         if self.is_mixed_up() {

@@ -99,7 +99,8 @@ pub(crate) struct Process {
     pub(crate) write: Option<Write>,
     pub(crate) batches: Vec<Batch>,
     pub(crate) space: SpaceCheck,
-    /// The time of the turn that produced the last batch, and the last decree that the replica then knew to be chosen, as a voter.
+    /// The time of the turn that produced the last batch, and the last decree that the replica then knew to
+    /// be chosen, as a voter.
     pub(crate) last_turn: Option<(Instant, Decree)>,
 
     // The network.
@@ -212,7 +213,8 @@ impl Process {
         self.node.engine().is_some_and(Engine::must_relearn)
     }
 
-    /// The last decree that the replica's log shows to be chosen. `None` if the replica is legacy or in doubt.
+    /// The last decree that the replica's log shows to be chosen. `None` if the replica is legacy or in
+    /// doubt.
     pub(crate) fn chosen_as_voter(&self) -> Option<Decree> {
         let core = self.node.engine()?;
         (!core.must_relearn()).then(|| core.passed().min(core.accepted().previous()))

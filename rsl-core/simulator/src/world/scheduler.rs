@@ -87,15 +87,18 @@ pub(crate) struct Node {
     pub(crate) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// The directory has been damaged or has lost files at some time.
     pub(crate) has_suffered: bool,
-    /// It has suffered or has been full after a newer build had run on it, so it may lack the files that were kept for the earlier build.
+    /// It has suffered or has been full after a newer build had run on it, so it may lack the files that were
+    /// kept for the earlier build.
     pub(crate) has_lost_way_back: bool,
     /// The application refused checkpoints at the last start.
     pub(crate) has_refused: bool,
     /// Only `progress.dat` shows that the directory has lost data, and no start has read that file yet.
     pub(crate) needs_progress: bool,
-    /// The replica cannot start with its remaining files, and must not be wiped: they may be the last trace of a history.
+    /// The replica cannot start with its remaining files, and must not be wiped: they may be the last trace
+    /// of a history.
     pub(crate) is_stranded: bool,
-    /// The node is the only founder and has lost its disk, so a start with the founders' list would begin a new set.
+    /// The node is the only founder and has lost its disk, so a start with the founders' list would begin a
+    /// new set.
     pub(crate) would_found_alone: bool,
     /// The incarnation at the node's last swap. The node must run again before the next swap.
     pub(crate) swapped_in: u64,
@@ -110,8 +113,8 @@ pub(crate) enum Phase {
     Safety,
     /// A sound majority has to serve in time, without an operator, while all others may be broken.
     Outage(Outage),
-    /// A bare majority runs, perhaps with an operator's help. It must acknowledge a request after `decree`, because the
-    /// absent members may have voted up to there.
+    /// A bare majority runs, perhaps with an operator's help. It must acknowledge a request after `decree`,
+    /// because the absent members may have voted up to there.
     BareMajority {
         until: Instant,
         decree: Decree,
@@ -130,7 +133,8 @@ pub(crate) enum Phase {
     Examination(Examination),
     /// The library's own work is counted.
     Quiet(Quiet),
-    /// The faults exceed the fault model, so the set need not serve. The run continues for a while, and the safety rules still hold.
+    /// The faults exceed the fault model, so the set need not serve. The run continues for a while, and the
+    /// safety rules still hold.
     Beyond {
         until: Instant,
     },
@@ -157,7 +161,8 @@ pub(crate) struct World<'a> {
     pub(crate) absent: Vec<usize>,
     /// The members that stay broken in the outage.
     pub(crate) outside: Vec<usize>,
-    /// The sources that were silent in a transfer since the healing, each with the longest timeout of those who waited for it.
+    /// The sources that were silent in a transfer since the healing, each with the longest timeout of those
+    /// who waited for it.
     pub(crate) silent_sources: BTreeMap<usize, Duration>,
     /// The identity of the set: the first one on which a replica has settled.
     pub(crate) set_identity: Option<SetId>,
@@ -175,7 +180,8 @@ pub(crate) struct World<'a> {
     pub(crate) misreport: Option<(usize, Misreport)>,
     /// How often a primary has stepped down because it lost its majority or its log hung.
     pub(crate) deposed: u64,
-    /// How often a member became primary before the healing. Later promotions do not count, because the examination asks for them.
+    /// How often a member became primary before the healing. Later promotions do not count, because the
+    /// examination asks for them.
     pub(crate) elected: u64,
     pub(crate) course: Course,
     pub(crate) release: Release,
@@ -391,7 +397,8 @@ impl<'a> World<'a> {
         if node.incarnation == end.incarnation { node.process.as_mut() } else { None }
     }
 
-    /// The time at which the nodes selected by `counts` have finished their pending work, and all packets in flight have arrived.
+    /// The time at which the nodes selected by `counts` have finished their pending work, and all packets in
+    /// flight have arrived.
     pub(crate) fn calm_at(&self, counts: impl Fn(usize) -> bool) -> Instant {
         let is_pending = |event: &Event| match event {
             Event::Flushed(end)

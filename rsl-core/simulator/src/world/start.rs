@@ -41,9 +41,11 @@ pub(crate) fn file_settings(plan: &Plan, member: MemberId) -> FileSettings {
 pub(crate) enum NoStart {
     /// An injected disk failure has ended the start.
     Disk,
-    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint, or after a slip.
+    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint, or
+    /// after a slip.
     Refused(String),
-    /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
+    /// The store does not fit a directory that has lost data. The operator empties the store, as the message
+    /// says.
     Store,
     /// A damaged or full disk has left only checkpoints of a newer build.
     NoWayBack,
@@ -84,7 +86,8 @@ pub(crate) struct Start<'a> {
     pub(crate) list: Option<&'a MemberSet>,
     /// The directory has been damaged or has lost files at some time.
     pub(crate) has_suffered: bool,
-    /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows entries that this directory lacks.
+    /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows
+    /// entries that this directory lacks.
     pub(crate) is_twin: bool,
     pub(crate) has_lost_way_back: bool,
     pub(crate) soundness: Soundness,
@@ -200,7 +203,8 @@ impl Start<'_> {
         }
     }
 
-    /// Runs one start and checks what it has found. The inner error says that the replica did not start, and the outer one is a violation.
+    /// Runs one start and checks what it has found. The inner error says that the replica did not start, and
+    /// the outer one is a violation.
     fn attempt(
         &self,
         restore: Option<OtherRestore<'_>>,
@@ -262,9 +266,9 @@ impl Start<'_> {
         Ok(started.map(|started| Found { started, machine, clock, mailbox }))
     }
 
-    /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause describes, or forgets a
-    /// promise or a vote, which no set is sure to survive. The disk is then reset, except that an operator cuts off torn records, and this
-    /// library's procedure does the restart instead.
+    /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause
+    /// describes, or forgets a promise or a vote, which no set is sure to survive. The disk is then reset,
+    /// except that an operator cuts off torn records, and this library's procedure does the restart instead.
     fn as_legacy(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
         // The legacy library writes through, so all its writes are durable.
         self.disk.settle();
@@ -323,7 +327,8 @@ impl Start<'_> {
         files.map(|(path, file)| (path.clone(), *file)).collect()
     }
 
-    /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the last two checkpoints.
+    /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the
+    /// last two checkpoints.
     fn needed_files(&self) -> Vec<(PathBuf, usize)> {
         let decree = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
         let mut files = self.history_files();
@@ -343,7 +348,8 @@ impl Start<'_> {
         files
     }
 
-    /// Checks that a start keeps all history files for the next start, although the application has refused a sound checkpoint [HARD-374].
+    /// Checks that a start keeps all history files for the next start, although the application has refused a
+    /// sound checkpoint [HARD-374].
     fn check_untouched(&self, before: &[(PathBuf, usize)]) -> Result<(), Violation> {
         let after = self.history_files();
         match before.iter().find(|file| !after.contains(file)) {

@@ -27,8 +27,8 @@ pub(crate) struct StateCopy {
     received: Option<Vec<u8>>,
     /// The time that the load of the received state takes has passed.
     is_loaded: bool,
-    /// The position of a complete copy that waits for the log, and the time since which it waits. The simulator cannot keep the copy's file
-    /// between two events, so it writes the file again.
+    /// The position of a complete copy that waits for the log, and the time since which it waits. The
+    /// simulator cannot keep the copy's file between two events, so it writes the file again.
     position: Option<(CopyPosition, Instant)>,
 }
 
@@ -106,7 +106,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Lets the sources send until one has finished its answer. If none has, the node may begin another attempt.
+    /// Lets the sources send until one has finished its answer. If none has, the node may begin another
+    /// attempt.
     fn poll_attempts(&mut self, end: End, copy: &mut StateCopy) {
         copy.connections.retain(|connection| !connection.watch.has_ended());
         copy.received = copy
@@ -141,7 +142,8 @@ impl World<'_> {
         let source = *source;
         let fault = fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault);
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
-        // A hang ends with the safety phase, unless the source stays broken. A repair has only one source, and the healing waits for it.
+        // A hang ends with the safety phase, unless the source stays broken. A repair has only one source,
+        // and the healing waits for it.
         let is_sound = self.is_healed() || self.is_healing_overdue();
         let stays = fault == Some(Fault::Hang) && (!is_sound || self.outside.contains(&source));
         let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
@@ -183,7 +185,8 @@ impl World<'_> {
         sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
     }
 
-    /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the source's address.
+    /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the
+    /// source's address.
     fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(end)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);

@@ -1,4 +1,5 @@
-//! An operator makes the directories of a new set with the shipped tools, on a machine whose power fails during and after their runs.
+//! An operator makes the directories of a new set with the shipped tools, on a machine whose power fails
+//! during and after their runs.
 
 use std::fmt::Display;
 use std::io::Read as _;
@@ -29,7 +30,8 @@ pub(crate) enum Tool {
     Recover,
     /// `rsl convert --members`, from the first surviving directory.
     Convert,
-    /// `rsl backup` of a running member, then `rsl restore`, most often with the logs of any node up to a cut.
+    /// `rsl backup` of a running member, then `rsl restore`, most often with the logs of any node up to a
+    /// cut.
     Restore,
 }
 
@@ -74,8 +76,8 @@ impl Workstation {
         Workstation { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
     }
 
-    /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a random write. Repeating the
-    /// tool must then succeed. Its result must survive another power failure.
+    /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a
+    /// random write. Repeating the tool must then succeed. Its result must survive another power failure.
     fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
         let before = self.files.keep();
         let changes = self.files.changes();
@@ -145,7 +147,8 @@ impl Workstation {
             if made.len() == nodes.len() {
                 return Ok(());
             }
-            // All directories must come from one run of the tool, because each run draws a new identity for the set.
+            // All directories must come from one run of the tool, because each run draws a new identity for
+            // the set.
             for path in made {
                 disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
             }
@@ -164,7 +167,8 @@ impl Workstation {
         })
     }
 
-    /// Replaces an earlier backup with a state on disk. The tuple is the member's answer, and `sent` is the state that followed it.
+    /// Replaces an earlier backup with a state on disk. The tuple is the member's answer, and `sent` is the
+    /// state that followed it.
     pub(crate) fn back_up_state(
         &mut self,
         (decree, number, members): (Decree, u32, MemberSet),

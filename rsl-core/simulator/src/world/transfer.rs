@@ -165,10 +165,12 @@ impl World<'_> {
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
         let served = source.process.as_ref()?.node.status().log_range;
         let checkpoint = served.checkpointed_decree;
-        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log fits only if those were chosen.
+        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log
+        // fits only if those were chosen.
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
         let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
-        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache has that vote too.
+        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache
+        // has that vote too.
         let chosen = chosen.max()?;
         if !is_intact
             || is_attempt
@@ -180,7 +182,8 @@ impl World<'_> {
         Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
     }
 
-    /// Checks that a learner accepts what an intact log holds after its checkpoint, because no other source may be left [V7-18].
+    /// Checks that a learner accepts what an intact log holds after its checkpoint, because no other source
+    /// may be left [V7-18].
     pub(crate) fn check_learned(&mut self, end: End, lesson: &Lesson, actions: &[Action]) -> Check {
         let gives_up = actions
             .iter()
@@ -198,7 +201,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as new [XFER-26].
+    /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as
+    /// new [XFER-26].
     pub(crate) fn copy_state(&mut self, node: usize, source: usize) -> Check {
         let Some(end) = self.end(node) else { return Ok(()) };
         if source == node {
@@ -297,7 +301,8 @@ impl World<'_> {
         }
     }
 
-    /// While the source is silent, retries the event `again`, and returns true. The receive timeout ends the transfer [XFER-53].
+    /// While the source is silent, retries the event `again`, and returns true. The receive timeout ends the
+    /// transfer [XFER-53].
     fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
         let now = self.now;
         let Some(process) = self.process(end) else { return true };
@@ -394,7 +399,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it succeeded [XFER-27].
+    /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it
+    /// succeeded [XFER-27].
     fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
         if fetch != APPLICATION_FETCH {
             self.give(end, EngineEvent::FetchEnded { fetch, outcome });

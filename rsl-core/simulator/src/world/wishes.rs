@@ -1,5 +1,5 @@
-//! Operators give wishes to any member, through the entrance of the tool. They repeat, interrupt and cancel them, and work two at a time.
-//! The nodes take all steps [V7-56].
+//! Operators give wishes to any member, through the entrance of the tool. They repeat, interrupt and cancel
+//! them, and work two at a time. The nodes take all steps [V7-56].
 //!
 //! | rule | broken when |
 //! |---|---|
@@ -25,7 +25,8 @@ use rsl_core_protocol::types::{Configuration, Decree, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
 use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
 
-/// The questions of a call use this connection number plus twice its index, and those to old addresses the next one.
+/// The questions of a call use this connection number plus twice its index, and those to old addresses the
+/// next one.
 const FIRST_CONNECTION: u64 = 1 << 61;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -91,7 +92,8 @@ impl World<'_> {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.after(pause, Event::InterruptWish);
         }
-        // A second operator takes the change back, or changes the member that it adds. Beside a liar that could cost the honest majority.
+        // A second operator takes the change back, or changes the member that it adds. Beside a liar that
+        // could cost the honest majority.
         for _ in 0..if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 } {
             let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
             for node in &added {
@@ -353,7 +355,8 @@ impl World<'_> {
         all_work && (state.wanted.is_some() || self.has_waiting_caller())
     }
 
-    /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may never learn of their removal.
+    /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may
+    /// never learn of their removal.
     fn has_waiting_caller(&self) -> bool {
         let members = self.checker.history.members();
         let waits = |(place, node): (usize, &super::Node)| {

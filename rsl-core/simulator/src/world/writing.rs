@@ -19,7 +19,8 @@ const MAX_LOOP_STALL: Duration = Duration::from_millis(20);
 pub(crate) struct Write {
     batches: Appended,
     begun: Instant,
-    /// What the engine wants in `progress.dat` after the write, and the simulator's own record of the last turn in the write.
+    /// What the engine wants in `progress.dat` after the write, and the simulator's own record of the last
+    /// turn in the write.
     progress: Option<Progress>,
     turn: Option<(Instant, Decree)>,
 }
@@ -38,7 +39,8 @@ impl World<'_> {
             && !is_aside
             && let Some(process) = self.process(end)
         {
-            // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
+            // The legacy library waits for its disk however long that takes. This library lets another thread
+            // continue the turns.
             process.blocked_until =
                 now + if process.node.is_legacy() { takes } else { takes.min(MAX_LOOP_STALL) };
             if let Some(planned) = process.wake_at.take() {
@@ -64,7 +66,8 @@ impl World<'_> {
         for (_, new_log) in
             batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
         {
-            // The legacy library begins the same empty log file again when a checkpoint is due by time [HARD-373].
+            // The legacy library begins the same empty log file again when a checkpoint is due by
+            // time [HARD-373].
             let before = std::mem::replace(&mut newest, *new_log)
                 .or_else(|| Some(process.files.index().files().pop()?.name));
             new_log.take_if(|name| process.node.is_legacy() && Some(*name) == before);
@@ -128,7 +131,8 @@ impl World<'_> {
         let written = batches.finish(&process.files, self.now.since(begun));
         known.durable_log = process.files.index().files().last().map(|log| log.name);
         match turn {
-            // A faulty disk has kept `progress.dat` from being written, so the file need not show anything until a later write succeeds.
+            // A faulty disk has kept `progress.dat` from being written, so the file need not show anything
+            // until a later write succeeds.
             _ if is_faulty && progress.is_some() && process.files.directory().progress().ok() != progress => {
                 known.written = Account::default();
             }
@@ -156,7 +160,8 @@ impl World<'_> {
         if !self.disk_is_faulty(node) && !known.disk.has_damaged_file() && !known.slips.has_deleted_files() {
             return Err(Violation::new("STOR-19", format!("node {node} cannot use its log: {why:?}")));
         }
-        // The data of the failed sync stays in the page cache, where the next process finds it until the power fails.
+        // The data of the failed sync stays in the page cache, where the next process finds it until the
+        // power fails.
         Ok(self.nodes[node].conditions.broken.unwrap_or_else(|| self.rng.millis(100, 3_000)))
     }
 }

@@ -1,4 +1,5 @@
-//! The states of single replicas and the messages that a check has met, by number, and the steps between them.
+//! The states of single replicas and the messages that a check has met, by number, and the steps between
+//! them.
 //!
 //! A step of one replica depends on that replica alone. So it is computed once, and looked up afterwards.
 

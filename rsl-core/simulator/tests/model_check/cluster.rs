@@ -1,6 +1,7 @@
 //! Replicas with a network between them, as a `stateright` model.
 //!
-//! The network is a set of messages. Each may arrive in any order or never, and some arrive again at any later time.
+//! The network is a set of messages. Each may arrive in any order or never, and some arrive again at any
+//! later time.
 
 mod properties;
 
@@ -38,7 +39,8 @@ pub(crate) struct Bounds {
     pub(crate) copies: u8,
     /// Requests at any member, for whichever one is primary.
     pub(crate) forwards: u8,
-    /// Connections to the primary that a secondary sees closed. With these, only the replicas themselves start status rounds.
+    /// Connections to the primary that a secondary sees closed. With these, only the replicas themselves
+    /// start status rounds.
     pub(crate) closes: u8,
     /// Steps of all clocks.
     pub(crate) ticks: u8,
@@ -90,8 +92,8 @@ pub(crate) enum Action {
     /// A copy of a packet from before the first state arrives.
     Late(usize),
     Sync(u64),
-    /// `member` starts a status round as if its time had come, or continues one, and `peer` answers. With `copy`, the
-    /// answer also stays in the network.
+    /// `member` starts a status round as if its time had come, or continues one, and `peer` answers. With
+    /// `copy`, the answer also stays in the network.
     Round {
         member: u64,
         peer: u64,
@@ -215,7 +217,8 @@ impl Cluster {
         }
     }
 
-    /// In every state all replicas crash. Then all of them, and all but each one, restart and run without further faults.
+    /// In every state all replicas crash. Then all of them, and all but each one, restart and run without
+    /// further faults.
     pub(crate) fn with_sequels(self) -> Cluster {
         Cluster { has_sequels: true, ..self }
     }
@@ -338,8 +341,9 @@ impl Cluster {
         }
     }
 
-    /// All clocks advance before any message arrives. With leases they drift as far as that rule allows, and in the direction that
-    /// endangers the first lease: the clock of member 1 is a tenth too slow, and the others are a tenth too fast [V7-36].
+    /// All clocks advance before any message arrives. With leases they drift as far as that rule allows, and
+    /// in the direction that endangers the first lease: the clock of member 1 is a tenth too slow, and the
+    /// others are a tenth too fast [V7-36].
     fn tick(&self, state: &mut State) {
         for member in self.members() {
             let time = match member {
@@ -385,8 +389,8 @@ impl Cluster {
         Arc::clone(sequel)
     }
 
-    /// Whether these members have to serve: in every set that may be in force, the sound ones are a majority, or all are there
-    /// and every majority has a sound one.
+    /// Whether these members have to serve: in every set that may be in force, the sound ones are a majority,
+    /// or all are there and every majority has a sound one.
     fn must_serve(&self, present: &[u64], locals: &[Arc<Local>], changes_left: u8) -> bool {
         let oldest = self.before.iter().filter(|before| matches!(before, Before::Change)).count();
         let newest = oldest + usize::from(self.bounds.changes - changes_left);

@@ -51,7 +51,8 @@ pub(crate) struct Facts {
     returned: BTreeSet<u64>,
     /// The forwarded requests of which it has said that they are never executed.
     pub(crate) given_back: BTreeSet<u64>,
-    /// Its promise when it first sent a request to a primary, and the ballot of the vote that has answered one since.
+    /// Its promise when it first sent a request to a primary, and the ballot of the vote that has answered
+    /// one since.
     pub(crate) forwarded_under: Option<Ballot>,
     pub(crate) answered_under: Option<Ballot>,
     /// It has logged a vote that was proposed before the previous one was chosen.
@@ -82,14 +83,16 @@ impl Facts {
 
     /// What it has acknowledged stays in the notes: others may have counted it.
     pub(crate) fn loses_history(&mut self, member: MemberId) {
-        // Only a primary itself counts its own copy of a vote. If that is not chosen yet, nobody will count it.
+        // Only a primary itself counts its own copy of a vote. If that is not chosen yet, nobody will count
+        // it.
         self.acknowledged
             .retain(|((_, decree, ballot), _)| ballot.member != member || self.executed.contains_key(decree));
         (self.has_lost, self.last_acknowledged, self.promised) = (true, None, Ballot::EMPTY);
         self.durable.clear();
     }
 
-    /// A lost promise cannot be learned again if its candidate has crashed before it was durable there. Nobody counts it then.
+    /// A lost promise cannot be learned again if its candidate has crashed before it was durable there.
+    /// Nobody counts it then.
     pub(crate) fn forgive_lost_promises(&mut self) {
         if self.has_lost {
             self.answered = self.answered.min(self.promised);
@@ -237,7 +240,8 @@ impl History<'_> {
         self.chosen().all(|((_, decree, _), value)| *values.entry(decree).or_insert(value) == value)
     }
 
-    /// A later primary never begins before a chosen decree. This shows a lost request without a second one that replaces it.
+    /// A later primary never begins before a chosen decree. This shows a lost request without a second one
+    /// that replaces it.
     pub(crate) fn keeps_chosen(&self) -> bool {
         self.chosen().is_sorted_by_key(|((configuration, _, ballot), _)| (*configuration, *ballot))
     }

@@ -1,6 +1,7 @@
 //! One replica of the model: a driver that performs the actions of the production node.
 //!
-//! A node cannot be cloned. So a replica records how it started and what it was told, and a copy is made by replaying that.
+//! A node cannot be cloned. So a replica records how it started and what it was told, and a copy is made by
+//! replaying that.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -65,7 +66,8 @@ pub(crate) enum Told {
     Promote,
     /// A request enters the request queue. Its number is also its cookie.
     Submit(u64),
-    /// A request reaches the engine. The checker chooses that moment in place of the batch delay, which needs a running clock.
+    /// A request reaches the engine. The checker chooses that moment in place of the batch delay, which needs
+    /// a running clock.
     Request(u64),
     /// A request for whichever member is primary.
     Forward(u64),
@@ -128,7 +130,8 @@ impl Script {
     }
 }
 
-/// The newest status queries that have left, by receiver and sender. An inquiry names no sender, so it comes first.
+/// The newest status queries that have left, by receiver and sender. An inquiry names no sender, so it comes
+/// first.
 pub(crate) type Queries = BTreeMap<(u64, MemberId), Packet>;
 
 /// A transfer that waits for its source.
@@ -237,9 +240,9 @@ impl Replica {
         progress.lease().filter(|until| self.now < *until).map(|_| progress.passed())
     }
 
-    /// The hash of everything that decides what it does next, and of the observer's notes. It leaves out the engine's random
-    /// generator, which chooses among equal sources to learn from and the pause of a refused candidate, and what the node keeps for
-    /// its readiness and its log lines.
+    /// The hash of everything that decides what it does next, and of the observer's notes. It leaves out the
+    /// engine's random generator, which chooses among equal sources to learn from and the pause of a refused
+    /// candidate, and what the node keeps for its readiness and its log lines.
     pub(crate) fn key(&self) -> u64 {
         let Replica { member, node, facts, queries, fetch, unsynced, proposed, weakness, .. } = self;
         let node = format!("{node:?}");

@@ -1,4 +1,5 @@
-//! One run without faults, in which time passes: it leads to the first state of a check, and continues the others.
+//! One run without faults, in which time passes: it leads to the first state of a check, and continues the
+//! others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +75,8 @@ impl Run {
         true
     }
 
-    /// Lets time pass, from one timer to the next, until `done`. False if that takes too long, or a rule is broken.
+    /// Lets time pass, from one timer to the next, until `done`. False if that takes too long, or a rule is
+    /// broken.
     fn until(&mut self, mut done: impl FnMut(&mut Run) -> bool) -> bool {
         let end = self.now + WAIT_TIMEOUT;
         loop {
@@ -113,7 +115,8 @@ impl Run {
         })
     }
 
-    /// Whether all members of the newest configuration that are present vote in it in time. `sets` has the members of each.
+    /// Whether all members of the newest configuration that are present vote in it in time. `sets` has the
+    /// members of each.
     pub(crate) fn all_vote(&mut self, sets: &[Vec<u64>]) -> bool {
         self.until(|run| run.do_all_vote(sets))
     }

@@ -1,7 +1,7 @@
 //! The checks of leases, forwarding and fast fail-over.
 //!
-//! These features double the messages of an election. So each check names the messages that its rule is about, and tries every order
-//! of those. The others arrive at once or never.
+//! These features double the messages of an election. So each check names the messages that its rule is
+//! about, and tries every order of those. The others arrive at once or never.
 
 use rsl_core_protocol::wire::Kind;
 
@@ -34,7 +34,8 @@ fn prompt_heartbeats(from: u64, to: u64, kind: Kind) -> Arrives {
     if late_heartbeats(from, to, kind) == Never { Never } else { AtOnce }
 }
 
-/// Member 1 hears that member 3 wants to take over, and ends both leases at once. The responses of member 2 are late.
+/// Member 1 hears that member 3 wants to take over, and ends both leases at once. The responses of member 2
+/// are late.
 fn late_responses(from: u64, to: u64, kind: Kind) -> Arrives {
     match (from, to, kind) {
         (2.., 2.., _) | (1, _, Kind::Heartbeat) | (3, 1, Kind::TransferRequest) => AtOnce,

@@ -4,7 +4,8 @@ use crate::check::{Check, Founding, Way, Weakness};
 use crate::state::{Ballot, DECREES, Demands, Event, Evidence, Flight, Id, State, Vote};
 
 impl State {
-    /// A member in doubt gets the answer of another one. A late answer is the same as an early one that is used late.
+    /// A member in doubt gets the answer of another one. A late answer is the same as an early one that is
+    /// used late.
     pub(crate) fn ask(&self, check: &Check, id: Id, other: Id) -> Option<State> {
         let (own, source) = (&self.members[id], &self.members[other]);
         let mut evidence = own.evidence?;

@@ -21,11 +21,14 @@ pub(crate) enum Founding {
 /// A way to the right to vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// A primary has named its ballot and its newest decree k. The newest vote has that ballot, and k + 2 is chosen and held.
+    /// A primary has named its ballot and its newest decree k. The newest vote has that ballot, and k + 2 is
+    /// chosen and held.
     Served,
-    /// A primary has heard this run, and has then proposed a vote and got it chosen. A later configuration has begun.
+    /// A primary has heard this run, and has then proposed a vote and got it chosen. A later configuration
+    /// has begun.
     Known,
-    /// All others have answered, fewer than a majority are in doubt, and the member holds all that the answers name.
+    /// All others have answered, fewer than a majority are in doubt, and the member holds all that the
+    /// answers name.
     Answered,
     /// No answer knows of a vote.
     Founded(Founding),
@@ -99,10 +102,12 @@ pub(crate) struct Check {
     pub(crate) prepared: &'static [&'static [Step]],
     pub(crate) ways: &'static [Way],
     pub(crate) weakness: Option<Weakness>,
-    /// Directories have generations. An old one returns only when so many members remember a higher generation.
+    /// Directories have generations. An old one returns only when so many members remember a higher
+    /// generation.
     pub(crate) old_directories: Option<usize>,
-    /// Three additions to the design. Only members that are not in doubt answer a status round. A starting member does not
-    /// answer a member in doubt. A member in doubt remembers the generations in the answers that it gets.
+    /// Three additions to the design. Only members that are not in doubt answer a status round. A starting
+    /// member does not answer a member in doubt. A member in doubt remembers the generations in the answers
+    /// that it gets.
     pub(crate) guards_generations: bool,
     pub(crate) budget: Budget,
     pub(crate) last_decree: u8,

@@ -68,7 +68,8 @@ impl State {
         Some(next)
     }
 
-    /// A member stops for good. An operator who vouches does so afterwards, and the members in doubt then ask again.
+    /// A member stops for good. An operator who vouches does so afterwards, and the members in doubt then ask
+    /// again.
     pub(crate) fn die(&self, check: &Check, id: Id) -> State {
         let mut next = self.next();
         next.budget.deaths = next.budget.deaths.saturating_sub(1);

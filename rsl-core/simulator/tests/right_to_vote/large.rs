@@ -134,7 +134,8 @@ fn old_directories() {
     .holds();
 }
 
-/// Five members survive two wipes, but an old directory and the wipe of a member that remembers only with the guards.
+/// Five members survive two wipes, but an old directory and the wipe of a member that remembers only with the
+/// guards.
 #[test]
 #[ignore = "long: cargo xtask nightly"]
 fn an_old_directory_and_a_wipe_among_five() {

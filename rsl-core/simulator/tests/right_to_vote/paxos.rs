@@ -34,7 +34,8 @@ impl State {
         insert(&mut self.messages, message);
     }
 
-    /// A member receives a Prepare or a vote. It learns a vote that it must not acknowledge, and all votes before it.
+    /// A member receives a Prepare or a vote. It learns a vote that it must not acknowledge, and all votes
+    /// before it.
     pub(crate) fn receive(&self, check: &Check, id: Id, message: &Message) -> Option<State> {
         let (member, disk) = (&self.members[id], &self.members[id].disk);
         if message.history != disk.history {
@@ -193,7 +194,8 @@ impl State {
         self.chosen.windows(2).all(|pair| agree(&pair[0], &pair[1]))
     }
 
-    /// The members that vote and lack a chosen value cannot elect one of themselves, which would overwrite that value.
+    /// The members that vote and lack a chosen value cannot elect one of themselves, which would overwrite
+    /// that value.
     pub(crate) fn keeps_what_is_chosen(&self, check: &Check) -> bool {
         let mut last_of_each_history = self.chosen.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last);
         last_of_each_history.all(|(history, chosen)| {

@@ -116,7 +116,8 @@ impl Vote {
         }
     }
 
-    /// This vote, followed by a new value. `losses` tells the values of two directories of one proposer apart.
+    /// This vote, followed by a new value. `losses` tells the values of two directories of one proposer
+    /// apart.
     pub(crate) fn followed(self, losses: u8, is_change: bool) -> Vote {
         assert!(losses < 4 && usize::from(self.decree) + 1 < DECREES);
         let value = u64::from(self.ballot.0) << 2 | u64::from(losses);
@@ -187,7 +188,8 @@ pub(crate) struct Directory {
 /// What some answers demand of a member in doubt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Demands {
-    /// For each decree, the highest ballot of a vote that the member has yet to learn. Empty if there is none.
+    /// For each decree, the highest ballot of a vote that the member has yet to learn. Empty if there is
+    /// none.
     pub(crate) votes: [Ballot; DECREES],
     pub(crate) promised: Ballot,
     /// The owners of all promises. Only founding by a majority keeps them.
@@ -217,7 +219,8 @@ pub(crate) struct Member {
     pub(crate) is_starting: bool,
     pub(crate) is_dead: bool,
     pub(crate) losses: u8,
-    /// Its promises and acknowledgements, in flight or in their receiver's memory. They outlive its directory.
+    /// Its promises and acknowledgements, in flight or in their receiver's memory. They outlive its
+    /// directory.
     pub(crate) replies: Vec<Message>,
     /// The members in doubt that hold an answer which it gave while it was sound.
     pub(crate) answered_sound: Set,
@@ -336,7 +339,8 @@ pub(crate) fn insert<T: Ord>(list: &mut Vec<T>, item: T) {
     }
 }
 
-/// The checker knows a state by its hash. States that differ only in the order of interchangeable members get the same one.
+/// The checker knows a state by its hash. States that differ only in the order of interchangeable members get
+/// the same one.
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let (mut named, mut unnamed) = (Mixer(1), 0_u64);

@@ -9,16 +9,16 @@ use crate::wire::admin::{Answer, Edit, Request};
 /// Logs administrative requests, and suppresses repeated lines so that no sender can fill the diagnostic log.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// Limits how many refusals are logged per sender. If each distinct request had its own limit, one sender could fill the table and hide
-    /// the refusals of all other senders.
+    /// Limits how many refusals are logged per sender. If each distinct request had its own limit, one sender
+    /// could fill the table and hide the refusals of all other senders.
     refusals: Mutex<LogLimit<String>>,
     /// The log line of the last accepted request.
     last: Mutex<String>,
 }
 
 impl Audit {
-    /// Logs a request that is not permitted. Anybody who can reach the port can send such requests, so at most one line per minute is
-    /// logged for each sender.
+    /// Logs a request that is not permitted. Anybody who can reach the port can send such requests, so at
+    /// most one line per minute is logged for each sender.
     pub(super) fn not_permitted(&self, now: Instant, sender: &Requester, request: &Request, why: &str) {
         let allowed = self.refusals.lock().allows(now, sender.name.clone());
         if let Some(left_out) = allowed {
@@ -29,8 +29,8 @@ impl Audit {
     pub(super) fn accepted(&self, sender: &Requester, request: &Request) {
         let line = line(sender, request);
         let is_repeated = std::mem::replace(&mut *self.last.lock(), line.clone()) == line;
-        // Do not log the repeats of a polling request. For example, the tool asks for a checkpoint ten times a second until the checkpoint
-        // exists.
+        // Do not log the repeats of a polling request. For example, the tool asks for a checkpoint ten times
+        // a second until the checkpoint exists.
         if !(is_repeated
             && matches!(
                 request,
@@ -56,7 +56,8 @@ pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
     }
 }
 
-/// Describes a request for the log. The sender's text is quoted and escaped, so that it cannot begin a new line.
+/// Describes a request for the log. The sender's text is quoted and escaped, so that it cannot begin a new
+/// line.
 fn line(sender: &Requester, request: &Request) -> String {
     let what = match request {
         Request::Change { edit, force } => {

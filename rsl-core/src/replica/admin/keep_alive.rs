@@ -1,5 +1,6 @@
-//! Streams the application's state to a receiver while the application writes it. Keep-alives show the receiver that the sender is still
-//! running [XFER-52]. If the connection is reset, the receiver resumes the transfer on a new connection [XFER-55].
+//! Streams the application's state to a receiver while the application writes it. Keep-alives show the
+//! receiver that the sender is still running [XFER-52]. If the connection is reset, the receiver resumes the
+//! transfer on a new connection [XFER-55].
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -18,10 +19,11 @@ use crate::wire::admin::KEEP_ALIVE;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
 const TAIL: u64 = 32 << 20;
-/// How long the sender of a state waits for the receiver to reconnect. A transfer can be resumed only if it has already run for this long.
-/// A transfer that breaks earlier starts over.
+/// How long the sender of a state waits for the receiver to reconnect. A transfer can be resumed only if it
+/// has already run for this long. A transfer that breaks earlier starts over.
 pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the last bytes of a transfer remain available for resending after the whole transfer has been sent.
+/// How long the last bytes of a transfer remain available for resending after the whole transfer has been
+/// sent.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// One transfer of a state, with the bytes that can still be resent.
@@ -41,8 +43,8 @@ struct Senders {
 }
 
 struct Tail {
-    /// Receives the bytes that the application writes. Set to `None` when the transfer is abandoned, so that the application's next write
-    /// fails.
+    /// Receives the bytes that the application writes. Set to `None` when the transfer is abandoned, so that
+    /// the application's next write fails.
     coming: Option<Receiver<Bytes>>,
     /// The most recently sent chunks of the state, each with its offset.
     parts: VecDeque<(u64, Bytes)>,
@@ -122,16 +124,16 @@ impl Transfer {
 pub(super) struct LastTransfer(Mutex<Transfer>);
 
 impl LastTransfer {
-    /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and another one whenever `write` produces no output
-    /// for the duration `pause`.
+    /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and another one
+    /// whenever `write` produces no output for the duration `pause`.
     pub(super) fn send(
         &self,
         (receiver, pause): (Option<&str>, Duration),
         into: &mut dyn Write,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
     ) -> io::Result<()> {
-        // Send a keep-alive first. If the receiver has already disconnected, this write may fail, which spares the application from saving
-        // its state.
+        // Send a keep-alive first. If the receiver has already disconnected, this write may fail, which
+        // spares the application from saving its state.
         into.write_all(&KEEP_ALIVE)?;
         let (sender, parts) = mpsc::sync_channel(1);
         let span = tracing::Span::current();
@@ -144,8 +146,8 @@ impl LastTransfer {
             changed: Condvar::new(),
         });
         let mut last = self.0.lock();
-        // Make this transfer resumable only if no other transfer is running. Otherwise a request that is later refused could overwrite the
-        // record of the running transfer.
+        // Make this transfer resumable only if no other transfer is running. Otherwise a request that is
+        // later refused could overwrite the record of the running transfer.
         let receiver = if last.is_running() { None } else { receiver };
         if let Some(name) = receiver {
             *last = Transfer { receiver: name.to_owned(), stream: Arc::downgrade(&stream), linger: None };

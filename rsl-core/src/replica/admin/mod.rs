@@ -30,8 +30,8 @@ const SOCKET: &str = "admin.sock";
 /// How long to wait until this replica has executed a change of the members, and how often to poll meanwhile.
 const CHANGE: Duration = Duration::from_secs(20);
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the `rsl` tool what blocks the
-/// change, and the tool retries.
+/// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the
+/// `rsl` tool what blocks the change, and the tool retries.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a member waits for a word of the primary before it passes on its own move.
 const OWN_MOVE_DELAY: Duration = Duration::from_secs(1);
@@ -46,12 +46,13 @@ pub(crate) struct Administration {
     replica: Replica,
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
-    /// Held during a change of the members, because each change must start from the result of the previous change.
+    /// Held during a change of the members, because each change must start from the result of the previous
+    /// change.
     changing: Mutex<()>,
     /// The new entry that an operator has ordered for this member, while it is passed on to another one.
     ordered_move: Mutex<Option<Node>>,
-    /// Each administrative command holds a read lock until its reply is written. A stopping replica takes the write lock to wait for these
-    /// replies.
+    /// Each administrative command holds a read lock until its reply is written. A stopping replica takes the
+    /// write lock to wait for these replies.
     answering: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
@@ -81,7 +82,8 @@ impl Administration {
         }
     }
 
-    /// The path of the local socket for administrative requests, or `None` if the settings enable no such socket.
+    /// The path of the local socket for administrative requests, or `None` if the settings enable no such
+    /// socket.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
         let path = match self.replica.shared().config.admin.as_ref()? {
             Admin::Socket => self.files.directory().path().join(SOCKET),
@@ -91,7 +93,8 @@ impl Administration {
         Some(std::path::absolute(&path).unwrap_or(path))
     }
 
-    /// Waits until all commands in progress are answered. This matters for a command such as `TakeState`, which stops the replica itself.
+    /// Waits until all commands in progress are answered. This matters for a command such as `TakeState`,
+    /// which stops the replica itself.
     pub(crate) fn finish_answers(&self) {
         drop(self.answering.try_write_for(ANSWER_TIMEOUT));
     }
@@ -208,7 +211,8 @@ impl Administration {
             | Request::UncheckedBackup(pause_ms) => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
             }
-            // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged data.
+            // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged
+            // data.
             _ => serve(into),
         }
     }
@@ -270,7 +274,8 @@ impl Administration {
             .map_or_else(|| failed(Refused::ShuttingDown), Answer::Wanted)
     }
 
-    /// Requests a membership change from the replica, and waits until the set has stored or refused the request.
+    /// Requests a membership change from the replica, and waits until the set has stored or refused the
+    /// request.
     fn wish(&self, edit: &Edit, is_repeated: bool) -> Answer {
         let (sender, states) = mpsc::channel();
         let watch = Box::new(move |state: &WishState| sender.send(state.clone()).is_ok());
@@ -320,7 +325,8 @@ impl Administration {
     }
 
     fn wish_timeout(&self) -> Duration {
-        // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to confirm a step of the change.
+        // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to
+        // confirm a step of the change.
         (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE)
     }
 
@@ -364,7 +370,8 @@ fn failed(why: impl std::fmt::Display) -> Answer {
     Answer::Failed(why.to_string())
 }
 
-/// Checks whether the setting `admin` allows this caller to send administrative commands. Queries need no permission.
+/// Checks whether the setting `admin` allows this caller to send administrative commands. Queries need no
+/// permission.
 const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static str> {
     match (setting, caller) {
         (Some(Admin::Socket | Admin::SocketAt(_)), Caller::Local) | (Some(Admin::Tls), Caller::Certified) => {

@@ -26,21 +26,24 @@ impl Shared {
 }
 
 impl Replica {
-    /// Submits a request on any member. It goes to the primary over the set's own connections, and waits through elections for up
-    /// to `timeout`. It is executed once at most. The primary must run this release or a later one. Never blocks.
+    /// Submits a request on any member. It goes to the primary over the set's own connections, and waits
+    /// through elections for up to `timeout`. It is executed once at most. The primary must run this release
+    /// or a later one. Never blocks.
     ///
-    /// After `Ok`, exactly one callback of this replica returns the cookie: `execute`, or `abort_request` with
+    /// After `Ok`, exactly one callback of this replica returns the cookie: `execute`, or `abort_request`
+    /// with
     ///
     /// | reason | the request |
     /// |---|---|
     /// | `NotForwarded`, `QueueFull` | is never executed |
     /// | `NotPrimary`, `ShuttingDown` | may be executed without its cookie |
     ///
-    /// Both callbacks wait for the callbacks of earlier decrees, so a slow application may get the cookie back after `timeout`.
+    /// Both callbacks wait for the callbacks of earlier decrees, so a slow application may get the cookie
+    /// back after `timeout`.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty or above the message limit, `QueueFull`, `ShuttingDown`, or `NotForwarded`
-    /// while the replica copies a state on disk. Then no callback gets the cookie.
+    /// `InvalidParameter` when the request is empty or above the message limit, `QueueFull`, `ShuttingDown`,
+    /// or `NotForwarded` while the replica copies a state on disk. Then no callback gets the cookie.
     pub fn forward(
         &self,
         request: impl Into<Bytes>,
@@ -54,8 +57,9 @@ impl Replica {
         shared.forward_until(request.into(), cookie, timer::deadline(timeout))
     }
 
-    /// Returns true if the local state is known to contain every write that was acknowledged before this call. The call does not query
-    /// other members, so only a primary with a [lease](crate::replica::Setup::read_lease) can return true. Without a lease, use
+    /// Returns true if the local state is known to contain every write that was acknowledged before this
+    /// call. The call does not query other members, so only a primary with a
+    /// [lease](crate::replica::Setup::read_lease) can return true. Without a lease, use
     /// [`when_current`](Self::when_current).
     #[must_use]
     pub fn is_current(&self) -> bool {
@@ -63,9 +67,10 @@ impl Replica {
         shared.progress.is_current(|| shared.clock.now())
     }
 
-    /// Stops only this replica, because its application cannot continue. The replica executes no further request, and no read sees the
-    /// effects of the current log entry. Call this method inside the failing callback, and then return from the callback as usual. The
-    /// other replicas continue. After a restart, this replica executes the decree again.
+    /// Stops only this replica, because its application cannot continue. The replica executes no further
+    /// request, and no read sees the effects of the current log entry. Call this method inside the failing
+    /// callback, and then return from the callback as usual. The other replicas continue. After a restart,
+    /// this replica executes the decree again.
     pub fn fail(&self, reason: impl Into<String>) {
         self.shared().fail(reason.into());
     }

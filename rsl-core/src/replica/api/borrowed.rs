@@ -1,4 +1,5 @@
-//! Methods that submit a request or a read from a borrowed buffer. The replica checks its limits before it copies a large buffer.
+//! Methods that submit a request or a read from a borrowed buffer. The replica checks its limits before it
+//! copies a large buffer.
 
 use std::time::Duration;
 
@@ -8,11 +9,12 @@ use super::handle::Replica;
 use crate::replica::shared::{Cookie, Grouping, Refused};
 use crate::types::Decree;
 
-/// Requests up to this size are copied before the limits are checked. A wasted copy costs less than locking the queue twice for every
-/// request.
+/// Requests up to this size are copied before the limits are checked. A wasted copy costs less than locking
+/// the queue twice for every request.
 const SMALL: usize = 64 << 10;
 
-/// Copies `request`. A large request is first checked with `admits`. Returns `QueueFull` if there is no memory for the copy.
+/// Copies `request`. A large request is first checked with `admits`. Returns `QueueFull` if there is no
+/// memory for the copy.
 fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<Bytes, Refused> {
     if request.len() > SMALL {
         admits()?;
@@ -24,7 +26,8 @@ fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<
 }
 
 impl Replica {
-    /// [`replicate`](Self::replicate) with a copy of `request`. A large request that is refused is not copied.
+    /// [`replicate`](Self::replicate) with a copy of `request`. A large request that is refused is not
+    /// copied.
     ///
     /// # Errors
     /// As `replicate`; `QueueFull` also when there is no memory for the copy.
@@ -48,7 +51,8 @@ impl Replica {
         )
     }
 
-    /// [`fast_read`](Self::fast_read) with a copy of `request`. A large request that is refused is not copied.
+    /// [`fast_read`](Self::fast_read) with a copy of `request`. A large request that is refused is not
+    /// copied.
     ///
     /// # Errors
     /// As `fast_read`; `QueueFull` also when there is no memory for the copy.
@@ -67,7 +71,8 @@ impl Replica {
         self.fast_read(at, copy(request, admits)?, cookie, timeout)
     }
 
-    /// [`consistent_read`](Self::consistent_read) with a copy of `request`. A large request that is refused is not copied.
+    /// [`consistent_read`](Self::consistent_read) with a copy of `request`. A large request that is refused
+    /// is not copied.
     ///
     /// # Errors
     /// As `consistent_read`; `QueueFull` also when there is no memory for the copy.

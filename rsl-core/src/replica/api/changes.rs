@@ -1,4 +1,5 @@
-//! The methods that change the members. They first ask the proposed members for their status. [`Change`] implements the rules for a change.
+//! The methods that change the members. They first ask the proposed members for their status. [`Change`]
+//! implements the rules for a change.
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::{Arc, mpsc};
@@ -19,23 +20,26 @@ use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
-/// The timeout for each of two waits in a membership change. The first wait is for the members' status replies. The second is for the
-/// messages that allow new members to vote, which in turn wait for a log entry.
+/// The timeout for each of two waits in a membership change. The first wait is for the members' status
+/// replies. The second is for the messages that allow new members to vote, which in turn wait for a log
+/// entry.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or `abort_change_configuration`
-    /// returns the cookie.
+    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
+    /// `abort_change_configuration` returns the cookie.
     ///
-    /// A call that adds members first queries the status of the added members and of the connected members that stay, and waits up to a
-    /// second for the answers. If an added member has an empty directory, the call can take two seconds more. An added member that has
-    /// answered may vote as soon as it has caught up. Any other added member may vote only after a majority has committed entries without
-    /// it, or after all members have answered its queries [HARD-395].
+    /// A call that adds members first queries the status of the added members and of the connected members
+    /// that stay, and waits up to a second for the answers. If an added member has an empty directory, the
+    /// call can take two seconds more. An added member that has answered may vote as soon as it has caught
+    /// up. Any other added member may vote only after a majority has committed entries without it, or after
+    /// all members have answered its queries [HARD-395].
     ///
     /// # Errors
-    /// `InvalidParameter` for the reasons listed at [`propose_members`](Self::propose_members); the diagnostic log gives the reason. The
-    /// other errors are `NotPrimary` and `ShuttingDown`. The setting [`check_changes`](crate::replica::Setup::check_changes) says whether a
-    /// majority of the proposed members must be available.
+    /// `InvalidParameter` for the reasons listed at [`propose_members`](Self::propose_members); the
+    /// diagnostic log gives the reason. The other errors are `NotPrimary` and `ShuttingDown`. The setting
+    /// [`check_changes`](crate::replica::Setup::check_changes) says whether a majority of the proposed
+    /// members must be available.
     pub fn change_configuration(&self, members: MemberSet, cookie: Cookie) -> Result<(), Refused> {
         let check = if self.shared().config.check_changes { Check::Majority } else { Check::Nothing };
         self.propose_members(members, cookie, check).map_err(|why| match why {
@@ -47,13 +51,13 @@ impl Replica {
         })
     }
 
-    /// Like [`change_configuration`](Self::change_configuration), but the caller chooses the safety check, and the error gives the reason
-    /// for a refusal.
+    /// Like [`change_configuration`](Self::change_configuration), but the caller chooses the safety check,
+    /// and the error gives the reason for a refusal.
     ///
     /// # Errors
     /// When `members` is invalid, the protocol version is below 3 [HARD-568], a member would lack a feature
-    /// that the set uses, the check fails, or this replica is not primary. With non-voting members, `NotPrimary` can also mean that an
-    /// earlier change has not been executed yet.
+    /// that the set uses, the check fails, or this replica is not primary. With non-voting members,
+    /// `NotPrimary` can also mean that an earlier change has not been executed yet.
     pub fn propose_members(
         &self,
         members: MemberSet,
@@ -63,7 +67,8 @@ impl Replica {
         self.propose_after(self.configuration(), members, cookie, check)
     }
 
-    /// Proposes one change of the members. Returns the number of the current configuration, and the proposed member set.
+    /// Proposes one change of the members. Returns the number of the current configuration, and the proposed
+    /// member set.
     pub(crate) fn propose_edit(
         &self,
         edit: &Edit,
@@ -95,7 +100,8 @@ impl Replica {
             if check > Check::Nothing {
                 Replica::check_own_family(&change, &shared)?;
             }
-            // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log handler.
+            // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log
+            // handler.
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
             };
@@ -158,8 +164,8 @@ impl Replica {
         change.names.0.extend(std::iter::from_fn(found));
     }
 
-    /// Queries the old address of each moved member, to detect a replica that still runs there. `probes` holds the replies from the new
-    /// addresses.
+    /// Queries the old address of each moved member, to detect a replica that still runs there. `probes`
+    /// holds the replies from the new addresses.
     pub(super) fn check_old_addresses(
         change: &Change,
         shared: &Shared,
@@ -180,10 +186,12 @@ impl Replica {
         Replica::ask_all(change, shared, asked.into_iter().map(|node| (node, question.clone())).collect())
     }
 
-    /// Tells the members with new directories that they may vote in the next configuration. Returns the members that have answered.
+    /// Tells the members with new directories that they may vote in the next configuration. Returns the
+    /// members that have answered.
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
         let (sender, receiver) = mpsc::channel();
-        // Skip the request on an event loop thread, because that thread would wait for an answer that it has to produce itself.
+        // Skip the request on an event loop thread, because that thread would wait for an answer that it has
+        // to produce itself.
         if is_loop_thread() {
             drop(sender);
         } else {
@@ -216,12 +224,12 @@ impl Replica {
             let sender = sender.clone();
             let tls = shared.tls.clone();
             let span = shared.span.clone();
-            // The query thread is not joined, because a name look-up has no timeout. The thread may therefore outlive the channel's
-            // receiver.
+            // The query thread is not joined, because a name look-up has no timeout. The thread may therefore
+            // outlive the channel's receiver.
             let own = shared.config.local_ip(&shared.node);
             let body = move || {
-                // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An answer over the other family
-                // would not show that consensus packets can reach the member.
+                // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An
+                // answer over the other family would not show that consensus packets can reach the member.
                 let is_reached =
                     |server: &SocketAddrV4| !node.ip.is_unspecified() || reaches(own, real_ip(*server.ip()));
                 let answer = span

@@ -24,10 +24,10 @@ const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
 /// A replica. Clones are cheap and refer to the same replica. Dropping the handle does not end the replica:
 /// [`unload`] does, and the replica ends itself when it must be restarted.
 ///
-/// No method waits for a callback, so a callback may call every method unless its description forbids that [API-107].
-/// The library never ends the process [DEC-24]; [`wait`](Replica::wait) returns why a replica has ended. With
-/// [`Setup::reload_in_place`](crate::replica::Setup::reload_in_place), a replica that copied a checkpoint to catch up, or
-/// relinquished leadership, restarts in place and keeps its handle.
+/// No method waits for a callback, so a callback may call every method unless its description forbids
+/// that [API-107]. The library never ends the process [DEC-24]; [`wait`](Replica::wait) returns why a replica
+/// has ended. With [`Setup::reload_in_place`](crate::replica::Setup::reload_in_place), a replica that copied
+/// a checkpoint to catch up, or relinquished leadership, restarts in place and keeps its handle.
 ///
 /// [`unload`]: Replica::unload
 #[derive(Clone, Debug)]
@@ -44,12 +44,14 @@ impl Replica {
         Replica { node, current: Arc::new(ArcSwap::new(shared)), last_change: Arc::default() }
     }
 
-    /// Returns a handle that stays bound to the current `Shared`, even after the replica has restarted in place.
+    /// Returns a handle that stays bound to the current `Shared`, even after the replica has restarted in
+    /// place.
     pub(crate) fn of_this_run(&self) -> Replica {
         Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
     }
 
-    /// Registers this replica with the runtime and its metrics, for as long as a handle of the replica exists.
+    /// Registers this replica with the runtime and its metrics, for as long as a handle of the replica
+    /// exists.
     pub(crate) fn register(&self) {
         self.shared().runtime.0.replicas.add(&self.node, &self.current);
     }
@@ -71,8 +73,8 @@ impl Replica {
         }
     }
 
-    /// Submits a request [API-64..74]. After `Ok`, exactly one `execute` or `abort_request` returns the cookie. Never
-    /// blocks.
+    /// Submits a request [API-64..74]. After `Ok`, exactly one `execute` or `abort_request` returns the
+    /// cookie. Never blocks.
     ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or above the message limit [DEC-1], `NotPrimary`,
@@ -101,16 +103,19 @@ impl Replica {
         Ok(())
     }
 
-    /// Submits a consistent read, which works on any replica and writes nothing to the log. The callback `execute_fast_read` gets the
-    /// request when the local state is new enough. The replica asks a majority how new the state must be, and many reads share one query.
-    /// After `Ok`, exactly one callback returns the cookie. If `timeout` expires, that callback is `abort_request` with `FastReadStale`.
-    /// The timeout is reported only when a reader thread is free. While the replica restarts within its process, no reader thread runs
-    /// until the state is restored.
+    /// Submits a consistent read, which works on any replica and writes nothing to the log. The callback
+    /// `execute_fast_read` gets the request when the local state is new enough. The replica asks a majority
+    /// how new the state must be, and many reads share one query. After `Ok`, exactly one callback returns
+    /// the cookie. If `timeout` expires, that callback is `abort_request` with `FastReadStale`. The timeout
+    /// is reported only when a reader thread is free. While the replica restarts within its process, no
+    /// reader thread runs until the state is restored.
     ///
-    /// While a legacy member is connected, a query may take up to 100 ms longer, because such members write the query to their log.
+    /// While a legacy member is connected, a query may take up to 100 ms longer, because such members write
+    /// the query to their log.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `QueueFull`, or `ShuttingDown`.
+    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit),
+    /// `QueueFull`, or `ShuttingDown`.
     pub fn consistent_read(
         &self,
         request: impl Into<Bytes>,
@@ -122,9 +127,10 @@ impl Replica {
         self.ask_for_read(ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
-    /// Calls `done` once the local state contains every write that was acknowledged before this call. If `timeout` expires first, `done`
-    /// receives `FastReadStale`. A thread of the library calls `done`, so `done` must return quickly. If the replica later restarts within
-    /// its process, it may return to an older state.
+    /// Calls `done` once the local state contains every write that was acknowledged before this call. If
+    /// `timeout` expires first, `done` receives `FastReadStale`. A thread of the library calls `done`, so
+    /// `done` must return quickly. If the replica later restarts within its process, it may return to an
+    /// older state.
     ///
     /// # Errors
     /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
@@ -136,8 +142,8 @@ impl Replica {
         if !self.shared().is_starting() {
             return self.ask_for_read(ReadCompletion::Call(Box::new(done)), timeout);
         }
-        // The reader threads normally enforce the timeout, but they do not run while the state is being restored. Use a timer instead.
-        // `done` is called once, when the reply arrives or the timer fires.
+        // The reader threads normally enforce the timeout, but they do not run while the state is being
+        // restored. Use a timer instead. `done` is called once, when the reply arrives or the timer fires.
         let done = Arc::new(Mutex::new(Some(done)));
         let end = move |result| {
             let done = done.lock().take();
@@ -168,12 +174,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Submits a read of the local state (a fast read). The read needs the state of decree `at` or a later one [API-75..78]. With a timeout
-    /// of zero, the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
+    /// Submits a read of the local state (a fast read). The read needs the state of decree `at` or a later
+    /// one [API-75..78]. With a timeout of zero, the read is refused if it would have to wait. After `Ok`,
+    /// exactly one callback returns the cookie.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `FastReadStale`, `QueueFull`, or
-    /// `ShuttingDown`. `ShuttingDown` is also returned before the replica starts and after it has ended.
+    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit),
+    /// `FastReadStale`, `QueueFull`, or `ShuttingDown`. `ShuttingDown` is also returned before the replica
+    /// starts and after it has ended.
     pub fn fast_read(
         &self,
         at: Decree,
@@ -188,18 +196,20 @@ impl Replica {
         shared.reads.submit(at, request.into(), cookie, timeout)
     }
 
-    /// Adopts the first member set: stores it, sends it to the members, and waits for the first primary [API-89]. The call then waits up to
-    /// a second for the callbacks that tell the application its role. The replica keeps the member set even if the call times out.
+    /// Adopts the first member set: stores it, sends it to the members, and waits for the first
+    /// primary [API-89]. The call then waits up to a second for the callbacks that tell the application its
+    /// role. The replica keeps the member set even if the call times out.
     ///
     /// # Errors
-    /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`. The last of these means that this node is not in the set, another
-    /// set was adopted, or the timeout expired.
+    /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`. The last of these means that this
+    /// node is not in the set, another set was adopted, or the timeout expired.
     pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
         if !self.shared().is_running() {
             return Err(Refused::BootstrapFailed);
         }
         if self.is_primary() && members.verify(self.shared().progress.version()).is_ok() {
-            // Answer without asking the event loop, which may be waiting for the callback that makes this call.
+            // Answer without asking the event loop, which may be waiting for the callback that makes this
+            // call.
             return Err(Refused::AlreadyBootstrapped);
         }
         crate::settings::forms::warn_about(&members.nodes);
@@ -211,8 +221,8 @@ impl Replica {
         result
             .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
             .unwrap_or(Err(Refused::BootstrapFailed))?;
-        // Wait until the application has been notified of its role. Services expect the primary to accept requests as soon as `bootstrap`
-        // returns.
+        // Wait until the application has been notified of its role. Services expect the primary to accept
+        // requests as soon as `bootstrap` returns.
         let shared = self.current.load_full();
         let begun = Instant::now();
         while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
@@ -223,12 +233,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Copies a checkpoint from a peer whose checkpoint is at least as new as the replica's own [API-101]. After
-    /// `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
+    /// Copies a checkpoint from a peer whose checkpoint is at least as new as the replica's own [API-101].
+    /// After `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
     ///
     /// # Errors
-    /// `ShuttingDown`, also when no thread can be created. If the call is made while the replica starts, and that start fails, no callback
-    /// follows.
+    /// `ShuttingDown`, also when no thread can be created. If the call is made while the replica starts, and
+    /// that start fails, no callback follows.
     pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
         let shared = self.current.load_full();
         if shared.request_queue.is_draining() || shared.mailbox.is_closed() {
@@ -242,9 +252,9 @@ impl Replica {
         copy.ok_or(Refused::ShuttingDown)?().map_err(|_| Refused::ShuttingDown)
     }
 
-    /// Asks the replica to start one election [API-85]. If the replica cannot do so yet, because it is busy with a checkpoint or with
-    /// executing entries, it keeps trying for up to an election delay [HARD-332]. With fast fail-over or leases, it also asks the primary
-    /// to [hand over](Self::hand_over_to).
+    /// Asks the replica to start one election [API-85]. If the replica cannot do so yet, because it is busy
+    /// with a checkpoint or with executing entries, it keeps trying for up to an election delay [HARD-332].
+    /// With fast fail-over or leases, it also asks the primary to [hand over](Self::hand_over_to).
     pub fn attempt_promotion(&self) {
         self.command(Command::AttemptPromotion);
     }
@@ -258,9 +268,10 @@ impl Replica {
         self.shared().mailbox.event(Event::HandOver(member));
     }
 
-    /// Gives up leadership by proposing a log entry that says so. After a majority has accepted that entry, the replica ends with
-    /// `StopReason::Relinquished` [API-86], or [steps down in place](crate::replica::Setup::step_down_in_place). The call is ignored if the
-    /// replica is not primary, the protocol version is below 5, or no other member can take over [HARD-564].
+    /// Gives up leadership by proposing a log entry that says so. After a majority has accepted that entry,
+    /// the replica ends with `StopReason::Relinquished` [API-86], or [steps down in
+    /// place](crate::replica::Setup::step_down_in_place). The call is ignored if the replica is not primary,
+    /// the protocol version is below 5, or no other member can take over [HARD-564].
     pub fn relinquish_primary(&self) {
         let shared = self.shared();
         if shared.request_queue.relinquish() {
@@ -271,11 +282,12 @@ impl Replica {
         }
     }
 
-    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms [HARD-566]. The
-    /// call also turns off [`fast_failover`](crate::replica::Setup::fast_failover) if that setting was on only by default.
+    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts
+    /// as 100 ms [HARD-566]. The call also turns off [`fast_failover`](crate::replica::Setup::fast_failover)
+    /// if that setting was on only by default.
     pub fn change_election_delay(&self, delay: Duration) {
-        // An election times out after a multiple of this delay, so the lower bound leaves it enough time to finish. The upper bound is the
-        // largest value of the legacy parameter.
+        // An election times out after a multiple of this delay, so the lower bound leaves it enough time to
+        // finish. The upper bound is the largest value of the legacy parameter.
         let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
         self.shared().change_election_delay(delay);
     }
@@ -286,8 +298,8 @@ impl Replica {
         self.command(Command::SetVotePayload(payload));
     }
 
-    /// Sets whether the replica accepts the messages of other members. The flag has an effect only if the configuration enables it
-    /// [API-83].
+    /// Sets whether the replica accepts the messages of other members. The flag has an effect only if the
+    /// configuration enables it [API-83].
     pub fn set_accept_messages(&self, accept: bool) {
         self.command(Command::SetAcceptMessages(accept));
     }
@@ -301,14 +313,16 @@ impl Replica {
         self.shared().mailbox.event(Event::Command(command));
     }
 
-    /// Requests a checkpoint of `decree` or later. A primary copies the checkpoint from another member, if the set has other members.
+    /// Requests a checkpoint of `decree` or later. A primary copies the checkpoint from another member, if
+    /// the set has other members.
     #[cfg(feature = "replicated")]
     pub(crate) fn want_checkpoint(&self, decree: Decree) {
         self.shared().mailbox.event(Event::CopyCheckpoint(decree));
     }
 
-    /// Sends the loop a request, and waits for the answer. Returns `None` if the loop has ended, or if the caller is itself a loop thread,
-    /// as it can be in a handler of the diagnostic log. Calling this from a callback is safe, because the loop never waits for a callback.
+    /// Sends the loop a request, and waits for the answer. Returns `None` if the loop has ended, or if the
+    /// caller is itself a loop thread, as it can be in a handler of the diagnostic log. Calling this from a
+    /// callback is safe, because the loop never waits for a callback.
     pub(crate) fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
         if is_loop_thread() {
             return None;
@@ -318,8 +332,8 @@ impl Replica {
         receiver.recv().ok()
     }
 
-    /// Stops the loop from handling messages and timers, and waits until it has stopped. Execution and fast reads
-    /// continue. This is for tests [API-54]. It is ignored if the loop is already paused [HARD-546].
+    /// Stops the loop from handling messages and timers, and waits until it has stopped. Execution and fast
+    /// reads continue. This is for tests [API-54]. It is ignored if the loop is already paused [HARD-546].
     pub fn pause(&self) {
         self.set_paused(true);
     }
@@ -331,14 +345,16 @@ impl Replica {
 
     fn set_paused(&self, paused: bool) {
         if self.shared().is_running() {
-            // An answer means that the loop has paused or resumed. No answer means that the replica has ended.
+            // An answer means that the loop has paused or resumed. No answer means that the replica has
+            // ended.
             let _ = self.ask(|done| LoopMessage::Pause(paused, done));
         }
     }
 
-    /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests with `ShuttingDown`, calls
-    /// `shut_down`, then ends all threads and closes the ports. The aborts and `shut_down` run on this thread. Inside a callback of this
-    /// replica this call acts like [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called repeatedly.
+    /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests
+    /// with `ShuttingDown`, calls `shut_down`, then ends all threads and closes the ports. The aborts and
+    /// `shut_down` run on this thread. Inside a callback of this replica this call acts like
+    /// [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called repeatedly.
     pub fn unload(&self) {
         if self.is_inside_callback() {
             return self.begin_unload();
@@ -367,14 +383,15 @@ impl Replica {
         }
     }
 
-    /// Whether the calling thread is inside a callback of this replica. Callbacks of other replicas do not count.
+    /// Whether the calling thread is inside a callback of this replica. Callbacks of other replicas do not
+    /// count.
     #[must_use]
     pub fn is_inside_callback(&self) -> bool {
         self.shared().callbacks.is_inside()
     }
 
-    /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an end. Returns `None` if called
-    /// from a callback of this replica, because waiting there would deadlock.
+    /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an
+    /// end. Returns `None` if called from a callback of this replica, because waiting there would deadlock.
     #[must_use]
     pub fn wait(&self) -> Option<StopReason> {
         if self.is_inside_callback() {
@@ -387,8 +404,9 @@ impl Replica {
         }
     }
 
-    /// Calls `then` with the reason when the replica has ended, or at once if it has already ended. `then` runs on a thread that ends other
-    /// replicas as well, so it must return quickly. A restart in place does not count as an end.
+    /// Calls `then` with the reason when the replica has ended, or at once if it has already ended. `then`
+    /// runs on a thread that ends other replicas as well, so it must return quickly. A restart in place does
+    /// not count as an end.
     pub fn when_ended(&self, then: impl FnOnce(StopReason) + Send + 'static) {
         self.watch(Box::new(then));
     }
@@ -446,8 +464,8 @@ mod tests {
         }
     }
 
-    /// An unusable set is refused in every state, before any other check. Below version 3 every set is refused
-    /// [HARD-568] [HARD-313] [HARD-511] [API-90].
+    /// An unusable set is refused in every state, before any other check. Below version 3 every set is
+    /// refused [HARD-568] [HARD-313] [HARD-511] [API-90].
     #[test]
     fn unusable_member_sets_are_refused() {
         let node = TestDirectory::new().node(0);

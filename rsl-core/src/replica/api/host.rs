@@ -14,18 +14,19 @@ use crate::wire::Vote;
 
 /// Extends [`Host`] with the calls to the application that the executor does not make.
 pub(crate) trait ReplicaHost: Host + Send + Sync {
-    /// The application's [`StateMachine`], if it has one. Only such an application handles fast reads, requests checkpoint copies, resolves
-    /// names, and decides about elections and restarts.
+    /// The application's [`StateMachine`], if it has one. Only such an application handles fast reads,
+    /// requests checkpoint copies, resolves names, and decides about elections and restarts.
     fn state_machine(&self) -> Option<&dyn StateMachine> {
         None
     }
 
-    /// Called when the replica's role, or the member that it considers primary, has changed. This runs on the loop's thread, and must not
-    /// block.
+    /// Called when the replica's role, or the member that it considers primary, has changed. This runs on the
+    /// loop's thread, and must not block.
     fn leader_may_differ(&self) {}
 
-    /// Aborts a forwarded request on the loop's thread, so that the request can time out even while a checkpoint is being saved or loaded.
-    /// This method must not block. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
+    /// Aborts a forwarded request on the loop's thread, so that the request can time out even while a
+    /// checkpoint is being saved or loaded. This method must not block. If it returns `false`,
+    /// [`Notification::Abort`] is delivered later, in the usual order.
     fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
         false
     }
@@ -45,7 +46,8 @@ impl CallbackHost {
         CallbackHost { machine, replica: replica.clone() }
     }
 
-    /// Calls the state machine's first callback, `attach`, to pass it the replica's handle. Returns a host that wraps the state machine.
+    /// Calls the state machine's first callback, `attach`, to pass it the replica's handle. Returns a host
+    /// that wraps the state machine.
     pub(crate) fn attach(machine: Arc<dyn StateMachine>, replica: &Replica) -> Arc<dyn ReplicaHost> {
         machine.attach(replica);
         Arc::new(CallbackHost::new(machine, replica))
@@ -82,8 +84,8 @@ impl Host for CallbackHost {
             }
             save_state |= execution.wants_save();
         }
-        // Skip `after_execute` after a failure. It would make the application commit a partly executed log entry to its store, and a
-        // restart would then skip the rest of that entry.
+        // Skip `after_execute` after a failure. It would make the application commit a partly executed log
+        // entry to its store, and a restart would then skip the rest of that entry.
         if shared.failure().is_none() {
             self.machine.after_execute();
         }

@@ -1,7 +1,7 @@
 //! The built-in look-up of host names.
 //!
-//! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to time out. So inside such a call a
-//! look-up runs on a thread of its own, and a later call takes its result.
+//! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to time
+//! out. So inside such a call a look-up runs on a thread of its own, and a later call takes its result.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,15 +19,15 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A look-up result becomes stale if it is not collected within this time.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// A host name look-up is discarded if nobody has asked for its result for this long. By then, the peer in question has either left the set
-/// or has a working address.
+/// A host name look-up is discarded if nobody has asked for its result for this long. By then, the peer in
+/// question has either left the set or has a working address.
 const UNWANTED: Duration = Duration::from_secs(60);
 
 type Found = Result<Vec<IpAddr>, String>;
 
 thread_local! {
-    /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is `None` outside such a call,
-    /// so the thread-local needs no destructor.
+    /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is
+    /// `None` outside such a call, so the thread-local needs no destructor.
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
 }
 
@@ -42,8 +42,8 @@ struct Running {
 #[derive(Debug)]
 pub(crate) struct LookUps {
     threads: Arc<Threads>,
-    /// The address that the replica listens on. Peers recognize the replica by this address, so outgoing connections use the same address
-    /// family.
+    /// The address that the replica listens on. Peers recognize the replica by this address, so outgoing
+    /// connections use the same address family.
     own: IpAddr,
     running: BTreeMap<String, Running>,
     #[cfg(test)]
@@ -75,7 +75,8 @@ impl LookUps {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Moves the `LookUps` from `place` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps` back.
+    /// Moves the `LookUps` from `place` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps`
+    /// back.
     pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
         struct Lent<'a>(&'a mut Option<Box<LookUps>>);
         impl Drop for Lent<'_> {
@@ -88,7 +89,8 @@ impl LookUps {
         call()
     }
 
-    /// Takes all addresses from the last look-up on this thread. This is needed because `resolve_node` returns only one address.
+    /// Takes all addresses from the last look-up on this thread. This is needed because `resolve_node`
+    /// returns only one address.
     pub(crate) fn take_last() -> Vec<Ipv4Addr> {
         let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last);
         CURRENT.with_borrow_mut(|current| current.as_mut().map(take)).unwrap_or_default()
@@ -130,7 +132,8 @@ impl LookUps {
         result.map_or_else(|_| Err("the name server has not answered yet".to_owned()), |(found, _)| found)
     }
 
-    /// Polls the pending look-up of `host` without blocking. Returns `None` if no look-up of `host` is pending.
+    /// Polls the pending look-up of `host` without blocking. Returns `None` if no look-up of `host` is
+    /// pending.
     fn poll(&mut self, host: &str, now: Instant) -> Option<Result<(Found, Instant), RecvTimeoutError>> {
         self.running.retain(|_, running| now.duration_since(running.asked_at) < UNWANTED);
         let running = self.running.get_mut(host)?;
@@ -164,7 +167,8 @@ fn look_up(host: &str) -> Found {
     Ok(found)
 }
 
-/// All addresses of a node's host name. An IPv6 address is represented by an IPv4 [stand-in](crate::net::address).
+/// All addresses of a node's host name. An IPv6 address is represented by an IPv4
+/// [stand-in](crate::net::address).
 pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
     let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
     let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));

@@ -23,14 +23,15 @@ impl Execution {
         Execution { decree, cookie, save_state: false }
     }
 
-    /// The decree that is being executed. The callback interface calls it the current sequence number [API-69].
+    /// The decree that is being executed. The callback interface calls it the current sequence
+    /// number [API-69].
     #[must_use]
     pub const fn decree(&self) -> Decree {
         self.decree
     }
 
-    /// Returns the request cookie. The cookie is available only once, and only on the replica to which the request was submitted. In all
-    /// other cases the result is [`Cookie::NONE`] [API-70].
+    /// Returns the request cookie. The cookie is available only once, and only on the replica to which the
+    /// request was submitted. In all other cases the result is [`Cookie::NONE`] [API-70].
     #[must_use]
     pub const fn cookie(&self) -> Cookie {
         self.cookie
@@ -46,8 +47,8 @@ impl Execution {
     }
 }
 
-/// A function that saves the state as it was when the snapshot was taken. It runs on a thread of the library, concurrently with all
-/// callbacks.
+/// A function that saves the state as it was when the snapshot was taken. It runs on a thread of the library,
+/// concurrently with all callbacks.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Receives the primary cookie from [`StateMachine::can_become_primary`] [API-27].
@@ -81,15 +82,15 @@ impl CookieSink {
     }
 }
 
-/// Reads the application's part of a checkpoint. Headers and block checksums are hidden. A damaged block causes an
-/// error of the kind `InvalidData` [API-36].
+/// Reads the application's part of a checkpoint. Headers and block checksums are hidden. A damaged block
+/// causes an error of the kind `InvalidData` [API-36].
 pub trait StateReader: Read + Seek + fmt::Debug {
     /// The size of the application state in bytes [API-39].
     fn size(&self) -> u64;
     /// The path of the checkpoint file.
     fn path(&self) -> &Path;
-    /// The number of state bytes in each checksummed block, or `None` if the file has no blocks. A single read never crosses the end of a
-    /// block.
+    /// The number of state bytes in each checksummed block, or `None` if the file has no blocks. A single
+    /// read never crosses the end of a block.
     fn block_len(&self) -> Option<u64> {
         None
     }
@@ -104,8 +105,8 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     }
 }
 
-/// The callbacks that the application implements. All threads call the same object. This table shows which thread runs each callback, and
-/// which callbacks can run at the same time [API-61]:
+/// The callbacks that the application implements. All threads call the same object. This table shows which
+/// thread runs each callback, and which callbacks can run at the same time [API-61]:
 ///
 /// | callbacks | thread | overlap |
 /// |---|---|---|
@@ -118,11 +119,11 @@ pub trait StateReader: Read + Seek + fmt::Debug {
 /// | `resolve_node` | resolver | anything |
 /// | `abort_request(ShuttingDown)`, then `shut_down` | the one that unloads, else callback | nothing; they are the last calls |
 ///
-/// Every callback may call the replica's request methods and getters: none of them waits for a callback [PROTO-174]. A panic in a callback
-/// ends the replica with `StopReason::Panicked`.
+/// Every callback may call the replica's request methods and getters: none of them waits for a
+/// callback [PROTO-174]. A panic in a callback ends the replica with `StopReason::Panicked`.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Receives the handle of the replica that this state machine belongs to. This is the first call, and it comes
-    /// only once. The handle's request methods return `NotPrimary` until the replica runs.
+    /// Receives the handle of the replica that this state machine belongs to. This is the first call, and it
+    /// comes only once. The handle's request methods return `NotPrimary` until the replica runs.
     fn attach(&self, replica: &Replica) {
         let _ = replica;
     }
@@ -140,18 +141,22 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
 
-    /// For a state on disk: makes all executed requests durable, and returns the position that the state has reached. The application
-    /// stores the decree of each request together with its effect; [`Replica::set_identity`] identifies the set. `None`, the default, means
-    /// a state in memory. All members of a set must be of one kind.
+    /// For a state on disk: makes all executed requests durable, and returns the position that the state has
+    /// reached. The application stores the decree of each request together with its effect;
+    /// [`Replica::set_identity`] identifies the set. `None`, the default, means a state in memory. All
+    /// members of a set must be of one kind.
     ///
-    /// The replica calls this method before each `load_state`, and in place of saving a checkpoint. With a state on disk:
+    /// The replica calls this method before each `load_state`, and in place of saving a checkpoint. With a
+    /// state on disk:
     ///
-    /// - At its start, the replica calls `load_state(None)`, which means "continue with what you have", and executes the later decrees
-    ///   only. The start fails if the state is ahead of the log, or belongs to another set.
+    /// - At its start, the replica calls `load_state(None)`, which means "continue with what you have", and
+    ///   executes the later decrees only. The start fails if the state is ahead of the log, or belongs to
+    ///   another set.
     /// - The whole state is saved only for a member that needs it, and for a backup.
-    /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Unless the whole load is one transaction, first
-    ///   store [`StoredPosition::LOADING`] as the position. Always store [`StateReader::decree`] last. Storing position 0 during the load
-    ///   would make a half-loaded state look empty.
+    /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Unless the whole
+    ///   load is one transaction, first store [`StoredPosition::LOADING`] as the position. Always store
+    ///   [`StateReader::decree`] last. Storing position 0 during the load would make a half-loaded state look
+    ///   empty.
     ///
     /// # Errors
     /// An error ends the replica.
@@ -159,8 +164,8 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns a snapshot that can be saved while execution continues. With `None`, the default, the replica calls
-    /// [`save_state`](Self::save_state) and executes nothing meanwhile.
+    /// Returns a snapshot that can be saved while execution continues. With `None`, the default, the replica
+    /// calls [`save_state`](Self::save_state) and executes nothing meanwhile.
     ///
     /// # Errors
     /// After an error, no checkpoint or copy is made, and the replica tries again later.
@@ -168,23 +173,24 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Executes a fast read. The replica calls this once the state has reached the decree that the read requires.
+    /// Executes a fast read. The replica calls this once the state has reached the decree that the read
+    /// requires.
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
         let _ = (request, cookie);
     }
 
-    /// Reports that a request or fast read was aborted, so no execution callback will receive its `cookie`. For a replicated request,
-    /// `NotPrimary` and `ShuttingDown` mean that the outcome is unknown [API-73].
+    /// Reports that a request or fast read was aborted, so no execution callback will receive its `cookie`.
+    /// For a replicated request, `NotPrimary` and `ShuttingDown` mean that the outcome is unknown [API-73].
     fn abort_request(&self, why: Refused, cookie: Cookie) {
         let _ = (why, cookie);
     }
 
-    /// Writes the state to `writer`. Return `false` to refuse. The replica then saves no checkpoint until the application calls
-    /// `allow_save_state(true)` [API-99].
+    /// Writes the state to `writer`. Return `false` to refuse. The replica then saves no checkpoint until the
+    /// application calls `allow_save_state(true)` [API-99].
     fn try_save_state(&self, writer: &mut dyn Write) -> bool;
 
-    /// Like `try_save_state`, but can also report a failure, after which the replica tries again later. The replica calls only this method,
-    /// and the default implementation calls `try_save_state`.
+    /// Like `try_save_state`, but can also report a failure, after which the replica tries again later. The
+    /// replica calls only this method, and the default implementation calls `try_save_state`.
     fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
         if self.try_save_state(writer) { SaveAnswer::Saved } else { SaveAnswer::Refused }
     }
@@ -200,8 +206,8 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = (decree, file, cookie);
     }
 
-    /// Reports that the replica has become primary or has ceased to be. It is called only on changes, and a replica
-    /// starts as not primary [API-79].
+    /// Reports that the replica has become primary or has ceased to be. It is called only on changes, and a
+    /// replica starts as not primary [API-79].
     fn notify_status(&self, is_primary: bool) {
         let _ = is_primary;
     }
@@ -209,27 +215,27 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that this replica has executed everything that was chosen under earlier primaries [PROTO-130].
     fn notify_primary_recovered(&self) {}
 
-    /// Reports that the configuration has changed. If this replica requested the change, the cookie is that of the
-    /// request.
+    /// Reports that the configuration has changed. If this replica requested the change, the cookie is that
+    /// of the request.
     fn notify_configuration_changed(&self, cookie: Cookie) {
         let _ = cookie;
     }
 
-    /// Reports that a configuration change requested on this replica was aborted. The application will get no further notification with
-    /// this `cookie`.
+    /// Reports that a configuration change requested on this replica was aborted. The application will get no
+    /// further notification with this `cookie`.
     fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
         let _ = (why, cookie);
     }
 
-    /// Decides whether this replica may start an election. The application can set a primary cookie in `sink`, which the replica sends with
-    /// its Prepare message and its log entries [API-81].
+    /// Decides whether this replica may start an election. The application can set a primary cookie in
+    /// `sink`, which the replica sends with its Prepare message and its log entries [API-81].
     fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
         let _ = sink;
         true
     }
 
-    /// Decides whether the replica replies to a log entry or Prepare message from the member `from`. The message has already been written
-    /// to the log [API-82].
+    /// Decides whether the replica replies to a log entry or Prepare message from the member `from`. The
+    /// message has already been written to the log [API-82].
     fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
         let _ = (from, cookie);
         true
@@ -240,9 +246,10 @@ pub trait StateMachine: Send + Sync + 'static {
         default_resolve(node)
     }
 
-    /// Decides whether the replica restarts in place, within the same process, after it has copied a checkpoint or relinquished leadership.
-    /// By default the replica ends instead, so that the process can be restarted [DEC-3]. The callback thread calls this after all other
-    /// callbacks. It is not called if `Setup::reload_in_place` is set.
+    /// Decides whether the replica restarts in place, within the same process, after it has copied a
+    /// checkpoint or relinquished leadership. By default the replica ends instead, so that the process can be
+    /// restarted [DEC-3]. The callback thread calls this after all other callbacks. It is not called if
+    /// `Setup::reload_in_place` is set.
     fn reload_in_place(&self) -> bool {
         false
     }
@@ -253,9 +260,10 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// The built-in resolver. If `node` has no IP address, this function sets the first address of its host name [API-94] [HARD-569]. An IPv6
-/// address is represented by an IPv4 stand-in, which is valid only in this process. Inside `resolve_node`, the function waits at most 250
-/// ms; the result of a slower look-up is returned by a later call. The replica tries the host's other addresses automatically.
+/// The built-in resolver. If `node` has no IP address, this function sets the first address of its host
+/// name [API-94] [HARD-569]. An IPv6 address is represented by an IPv4 stand-in, which is valid only in this
+/// process. Inside `resolve_node`, the function waits at most 250 ms; the result of a slower look-up is
+/// returned by a later call. The replica tries the host's other addresses automatically.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
     if node.rsl_port == 0 {
@@ -276,7 +284,8 @@ mod tests {
         Node { id: "1".parse().unwrap(), ip, rsl_port, learn_port: 0, app_port: 0, host_name: host.into() }
     }
 
-    /// The built-in resolver keeps a known address and otherwise resolves the host name [API-94] [HARD-569] [WIRE-4].
+    /// The built-in resolver keeps a known address and otherwise resolves the host
+    /// name [API-94] [HARD-569] [WIRE-4].
     #[test]
     fn the_built_in_resolver_keeps_addresses_and_looks_names_up() {
         let mut known = node(Ipv4Addr::new(10, 0, 0, 1), "localhost", 1);

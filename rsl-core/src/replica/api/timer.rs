@@ -1,5 +1,5 @@
-//! Timers that end calls at their deadlines, even while the replica's threads are busy. The caller's runtime may have no timer, so the
-//! process runs one timer thread while any timer is pending.
+//! Timers that end calls at their deadlines, even while the replica's threads are busy. The caller's runtime
+//! may have no timer, so the process runs one timer thread while any timer is pending.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

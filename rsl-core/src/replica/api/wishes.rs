@@ -1,5 +1,5 @@
-//! Submits a request for a membership change (a `Wish`). This module queries the status of the new members, and the node validates the
-//! request against their replies [V7-56].
+//! Submits a request for a membership change (a `Wish`). This module queries the status of the new members,
+//! and the node validates the request against their replies [V7-56].
 
 use super::handle::Replica;
 use crate::engine::Engine;
@@ -10,12 +10,12 @@ use crate::types::MemberSet;
 use crate::wire::admin::Edit;
 
 impl Replica {
-    /// Submits a membership change to the node, after querying the status of each added or moved member. If the replica stops, the request
-    /// is dropped.
+    /// Submits a membership change to the node, after querying the status of each added or moved member. If
+    /// the replica stops, the request is dropped.
     ///
     /// # Errors
-    /// When the change is invalid. Also when an added or moved member does not answer with the expected id, or would be unable to read the
-    /// logs.
+    /// When the change is invalid. Also when an added or moved member does not answer with the expected id,
+    /// or would be unable to read the logs.
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
         let shared = self.run();
         let _span = shared.span.enter();
@@ -40,8 +40,8 @@ impl Replica {
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
-        // Check the old addresses last. The error message of this check assumes that the moved member already runs at its new address with
-        // its own directory, which the previous check verifies.
+        // Check the old addresses last. The error message of this check assumes that the moved member already
+        // runs at its new address with its own directory, which the previous check verifies.
         Replica::check_old_addresses(&change, &shared, &probes)?;
         shared.mailbox.post(LoopMessage::Wish(wish));
         Ok(())

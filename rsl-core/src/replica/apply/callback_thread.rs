@@ -1,4 +1,5 @@
-//! The callback thread. It asks the application for consensus decisions, tells it of role changes, and shuts the replica down.
+//! The callback thread. It asks the application for consensus decisions, tells it of role changes, and shuts
+//! the replica down.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
@@ -21,16 +22,19 @@ pub(crate) enum CallbackTask {
     Ask {
         question: QuestionId,
         ask: Question,
-        /// For an `AcceptMessage` question, the sender of the message. It is `None` if the sender is no longer a member.
+        /// For an `AcceptMessage` question, the sender of the message. It is `None` if the sender is no
+        /// longer a member.
         from: Option<Node>,
     },
-    /// Deliver the notifications up to this number. A notification is delivered only after all earlier decrees are executed.
+    /// Deliver the notifications up to this number. A notification is delivered only after all earlier
+    /// decrees are executed.
     Notify(u64),
     /// Resolve the addresses of the members of a new configuration.
     Resolve,
     /// Start a copy of a checkpoint for the application [XFER-26].
     Start(StateCopy),
-    /// Finish stopping the replica, now that the loop has exited. If `unloader` is set, hand this work to the caller of `unload`.
+    /// Finish stopping the replica, now that the loop has exited. If `unloader` is set, hand this work to the
+    /// caller of `unload`.
     Finish { reason: StopReason, last: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
 }
 
@@ -50,8 +54,8 @@ impl CallbackTasks {
         returned
     }
 
-    /// Ends the replica after the loop has ended. The callback thread does the remaining work. If that thread is gone,
-    /// the replica ends here.
+    /// Ends the replica after the loop has ended. The callback thread does the remaining work. If that thread
+    /// is gone, the replica ends here.
     pub(crate) fn finish(
         &self,
         shared: &Shared,
@@ -103,12 +107,14 @@ pub(crate) struct CallbackThread {
     pub(crate) groups: ThreadGroups,
     pub(crate) copier: Arc<Copier>,
     pub(crate) reload: Box<dyn Reload>,
-    /// The number of the last notification that must be delivered before the next task runs, or 0 if there is none.
+    /// The number of the last notification that must be delivered before the next task runs, or 0 if there is
+    /// none.
     pub(crate) notifying: u64,
 }
 
 impl CallbackThread {
-    /// Performs tasks, and returns true when the replica has ended. If `waits` is false, returns false as soon as no task is ready.
+    /// Performs tasks, and returns true when the replica has ended. If `waits` is false, returns false as
+    /// soon as no task is ready.
     pub(crate) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
         while let Some(thread) = slot {
             if !thread.notify() {
@@ -152,8 +158,8 @@ impl CallbackThread {
         }
     }
 
-    /// Delivers the notifications that must precede the next task, and returns whether all have been delivered. On a shared worker thread,
-    /// returns false instead of waiting for them to become due.
+    /// Delivers the notifications that must precede the next task, and returns whether all have been
+    /// delivered. On a shared worker thread, returns false instead of waiting for them to become due.
     fn notify(&mut self) -> bool {
         let executor = self.shared.executor(&*self.machine);
         let tell = |due| self.survive(|| executor.deliver(due));
@@ -163,8 +169,9 @@ impl CallbackThread {
         self.notifying == 0
     }
 
-    /// Runs the final callbacks, or hands them to the caller of `unload` if there is one. On a shared worker, the final callbacks move to
-    /// another thread, because they wait for earlier callbacks that may need this worker.
+    /// Runs the final callbacks, or hands them to the caller of `unload` if there is one. On a shared worker,
+    /// the final callbacks move to another thread, because they wait for earlier callbacks that may need this
+    /// worker.
     fn end(
         self,
         reason: StopReason,
@@ -193,22 +200,23 @@ impl CallbackThread {
         }
     }
 
-    /// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees, aborts
-    /// requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
+    /// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees,
+    /// aborts requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
     fn make_last_callbacks(self, reason: StopReason, last: Option<Box<Status>>) {
         let CallbackThread { shared, machine, groups, copier, reload, .. } = self;
         copier.end();
         shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
-        // Do not wait for a hanging disk, because the application must still be notified of the shutdown. Threads that are blocked on the
-        // disk keep the directory locked.
+        // Do not wait for a hanging disk, because the application must still be notified of the shutdown.
+        // Threads that are blocked on the disk keep the directory locked.
         let hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE;
         if !hangs() {
             shared.close_notes();
         }
         let left = shared.order.lock().take_last(&shared);
         shared.executor(&*machine).deliver(left);
-        // Dropping the copier releases the directory, which may be opened again as soon as the replica has ended.
+        // Dropping the copier releases the directory, which may be opened again as soon as the replica has
+        // ended.
         drop(copier);
         shared.reads.close();
         groups.readers.join();
@@ -219,7 +227,8 @@ impl CallbackThread {
             machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
         if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
-            // A restart in place does not call ShutDown, because no callback of this replica may follow ShutDown [DEC-13].
+            // A restart in place does not call ShutDown, because no callback of this replica may follow
+            // ShutDown [DEC-13].
             if shared.request_queue.is_open() {
                 shared.request_queue.ended();
                 machine.notify(Notification::Status(false));
@@ -235,8 +244,9 @@ impl CallbackThread {
     }
 }
 
-/// Asks the application whether to start an election or to accept a message. The callback lock is not held. Questions never overlap,
-/// because only this thread asks them [PROTO-173]. Without a `StateMachine`, the answer is always yes.
+/// Asks the application whether to start an election or to accept a message. The callback lock is not held.
+/// Questions never overlap, because only this thread asks them [PROTO-173]. Without a `StateMachine`, the
+/// answer is always yes.
 fn ask_application(
     shared: &Shared,
     machine: Option<&dyn StateMachine>,

@@ -23,7 +23,8 @@ pub(crate) struct ExecutionThread {
     saving: Option<JoinHandle<()>>,
 }
 
-/// After saving a checkpoint, the saving thread checks at this interval whether the members have agreed on the digest.
+/// After saving a checkpoint, the saving thread checks at this interval whether the members have agreed on
+/// the digest.
 const AGREEMENT_POLL: Duration = Duration::from_millis(5);
 
 impl Drop for ExecutionThread {
@@ -42,8 +43,8 @@ impl ExecutionThread {
         ExecutionThread { shared, machine, disk: Arc::clone(&files) as _, files, saving: None }
     }
 
-    /// Executes queued work until the queue is stopped and empty. On a shared worker thread, returns false instead of waiting for more
-    /// work.
+    /// Executes queued work until the queue is stopped and empty. On a shared worker thread, returns false
+    /// instead of waiting for more work.
     pub(crate) fn run(&mut self) -> bool {
         let (shared, machine, files) = self.parts();
         let executor = shared.executor(&*machine);

@@ -9,10 +9,12 @@ use crate::replica::files::Files;
 use crate::replica::shared::Shared;
 use crate::threads::{beside_loop, catch_panic};
 
-/// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the remaining decrees.
+/// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the
+/// remaining decrees.
 const LONGEST: Duration = Duration::from_millis(1);
 
-/// Executes pending decrees on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution thread if work remains.
+/// Executes pending decrees on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution
+/// thread if work remains.
 pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executor = shared.executor(machine);
     let begun = shared.clock.now();

@@ -1,4 +1,5 @@
-//! Copies an application's on-disk state from another member. This module does the networking and the waiting.
+//! Copies an application's on-disk state from another member. This module does the networking and the
+//! waiting.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddrV4;
@@ -20,7 +21,8 @@ use crate::wire::admin::Request;
 /// How long to sleep before checking the log again, while a copied state is waiting to be loaded.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Copies the application's state from another member. Blocks until the application has the state, or the replica stops.
+/// Copies the application's state from another member. Blocks until the application has the state, or the
+/// replica stops.
 pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executed = shared.progress.executed();
     let timeouts = shared.learn_timeouts();
@@ -62,7 +64,8 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
     });
 }
 
-/// Reads a state from another member, and resumes on a new connection if the current connection ends too early [XFER-55].
+/// Reads a state from another member, and resumes on a new connection if the current connection ends too
+/// early [XFER-55].
 struct Resuming<'a> {
     stream: Box<dyn Read>,
     open: &'a dyn Fn(&Request) -> io::Result<Box<dyn Read>>,

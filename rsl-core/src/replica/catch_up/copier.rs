@@ -27,8 +27,8 @@ pub(crate) struct Copier {
     cancellers: Mutex<Vec<LearnCanceller>>,
 }
 
-/// A checkpoint copy that is prepared but not started. The loop does not start the copy itself, because the application's `ThreadSpawner`
-/// may block. A stopping replica waits for the copy to finish.
+/// A checkpoint copy that is prepared but not started. The loop does not start the copy itself, because the
+/// application's `ThreadSpawner` may block. A stopping replica waits for the copy to finish.
 pub(crate) struct StateCopy {
     copier: Arc<Copier>,
     cookie: Cookie,
@@ -56,8 +56,8 @@ impl StateCopy {
         spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
     }
 
-    /// Like `start`, but does not return an error. If the thread for the copy cannot be created, the application is told that no source was
-    /// found.
+    /// Like `start`, but does not return an error. If the thread for the copy cannot be created, the
+    /// application is told that no source was found.
     pub(crate) fn start_or_report(self) {
         let copier = Arc::clone(&self.copier);
         let cookie = self.cookie;
@@ -104,8 +104,8 @@ impl Copier {
         self.group.join();
     }
 
-    /// Copies a checkpoint from a peer, trying the peers in random order. Reports the result to the application, whether or not the copy
-    /// succeeds [API-101].
+    /// Copies a checkpoint from a peer, trying the peers in random order. Reports the result to the
+    /// application, whether or not the copy succeeds [API-101].
     fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
         let mut copied = None;
         let _span = self.shared.span.enter();

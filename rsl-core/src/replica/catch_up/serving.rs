@@ -26,7 +26,8 @@ use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
 const STATUS_WAIT: Duration = Duration::from_secs(5);
-/// Connections on the learn port are numbered from this value upwards. Connections on the packet port always have lower numbers.
+/// Connections on the learn port are numbered from this value upwards. Connections on the packet port always
+/// have lower numbers.
 const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 
 /// The learn port, and the local socket for tools. Dropping this closes both.
@@ -51,7 +52,8 @@ pub(crate) enum ServerFailure {
 }
 
 impl Servers {
-    /// Starts the servers. If `place` is given, that shared event loop accepts the connections of the learn port.
+    /// Starts the servers. If `place` is given, that shared event loop accepts the connections of the learn
+    /// port.
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
@@ -86,8 +88,8 @@ impl Servers {
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose().map_err(ServerFailure::Socket)?,
-            // If the learn server fails to start, close the mailbox. Otherwise dropping the local server would hang, because its pending
-            // requests would wait for a loop that never starts.
+            // If the learn server fails to start, close the mailbox. Otherwise dropping the local server
+            // would hang, because its pending requests would wait for a loop that never starts.
             _learn: LearnServer::start_at(
                 settings,
                 Arc::<LearnFiles>::clone(&source),

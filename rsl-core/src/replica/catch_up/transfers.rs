@@ -21,7 +21,8 @@ use crate::wire::Message;
 
 /// Fetched log records are passed to the engine in chunks of about this many bytes.
 const PORTION: u64 = 1 << 20;
-/// A transfer pauses while this many bytes of received log records are waiting to be written to disk. It checks again after each `PAUSE`.
+/// A transfer pauses while this many bytes of received log records are waiting to be written to disk. It
+/// checks again after each `PAUSE`.
 const MOST_UNWRITTEN: u64 = 32 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -49,7 +50,8 @@ impl Failures {
 }
 
 impl Transfers {
-    /// Creates an empty set of transfers. Each transfer will run on a thread that `spawner` creates and `group` tracks.
+    /// Creates an empty set of transfers. Each transfer will run on a thread that `spawner` creates and
+    /// `group` tracks.
     pub(crate) fn new(
         shared: &Arc<Shared>,
         files: &Arc<Files>,
@@ -69,8 +71,8 @@ impl Transfers {
         }
     }
 
-    /// Starts a transfer from the learn port `from`, and reports its success or failure to the engine. `member` is the member at that
-    /// address, if any. `lanes` is an optional faster transport, such as RDMA.
+    /// Starts a transfer from the learn port `from`, and reports its success or failure to the engine.
+    /// `member` is the member at that address, if any. `lanes` is an optional faster transport, such as RDMA.
     pub(crate) fn start(
         &mut self,
         fetch: FetchId,
@@ -178,8 +180,8 @@ impl Transfer<'_> {
         }
     }
 
-    /// If `is_silent` is true, tells the engine that the source of this transfer has timed out. Next time, the engine tries the other
-    /// sources first [XFER-53].
+    /// If `is_silent` is true, tells the engine that the source of this transfer has timed out. Next time,
+    /// the engine tries the other sources first [XFER-53].
     fn note_silence(&self, is_silent: bool) {
         if is_silent {
             self.shared.mailbox.event(Event::SourceSilent(self.fetch));
@@ -227,8 +229,8 @@ impl Transfer<'_> {
                 Ok(None) => break,
                 Err(error) => {
                     self.failed("the stream of votes ended early", &error);
-                    // An I/O error does not show that the source's log is empty. A damaged first record, however, is treated as an empty
-                    // log.
+                    // An I/O error does not show that the source's log is empty. A damaged first record,
+                    // however, is treated as an empty log.
                     empty &= !matches!(error, StreamError::Io(_));
                     break;
                 }

@@ -11,8 +11,8 @@ use crate::storage::{Journal, LogWriteError, LogWriter};
 
 /// Makes the batches of one log durable.
 pub(crate) trait Device: Send + Sync {
-    /// Makes the queued batches durable. An implementation calls [`Log::append_waiting`], and then calls [`Log::tell`] once the records are
-    /// durable.
+    /// Makes the queued batches durable. An implementation calls [`Log::append_waiting`], and then calls
+    /// [`Log::tell`] once the records are durable.
     fn commit(&self, log: &Arc<Log>);
 
     /// Whether `commit` returns at once, and a thread of the device does the work.

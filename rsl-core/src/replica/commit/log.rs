@@ -1,4 +1,5 @@
-//! The log of a running replica. It takes batches of records, makes them durable through a `Device`, and then tells the loop.
+//! The log of a running replica. It takes batches of records, makes them durable through a `Device`, and then
+//! tells the loop.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -16,10 +17,12 @@ use crate::storage::{LogWriteError, LogWriter};
 use crate::threads::Signal;
 use crate::types::Instant;
 
-/// If a log write or an execution of decrees blocks the loop's thread for longer than this, the second thread takes over the loop.
+/// If a log write or an execution of decrees blocks the loop's thread for longer than this, the second thread
+/// takes over the loop.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
-/// If two of the last eight writes took longer than this, the loop's second thread does the next write. Waking that thread is cheap
-/// compared with a slow write. One slow write is not enough, because every disk stalls occasionally.
+/// If two of the last eight writes took longer than this, the loop's second thread does the next write.
+/// Waking that thread is cheap compared with a slow write. One slow write is not enough, because every disk
+/// stalls occasionally.
 const SLOW: Duration = Duration::from_millis(5);
 const SLOW_WRITES: u32 = 2;
 /// After this many checks find no write in progress, the loop's second thread sleeps until a write begins.
@@ -47,7 +50,8 @@ pub(crate) enum Duty {
     RunTurns,
     /// Call [`Log::write`].
     Write,
-    /// There is no work now. This is returned only to a `Task` on the shared worker threads, because such a task must not block.
+    /// There is no work now. This is returned only to a `Task` on the shared worker threads, because such a
+    /// task must not block.
     Nothing,
     End,
 }
@@ -62,12 +66,14 @@ struct State {
     turns_wait: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing: Option<Instant>,
-    /// Whether the second thread must both run the loop and write the log. This is the case while the loop's usual thread is blocked in an
-    /// execution of decrees that has taken too long.
+    /// Whether the second thread must both run the loop and write the log. This is the case while the loop's
+    /// usual thread is blocked in an execution of decrees that has taken too long.
     is_alone: bool,
-    /// The result of a write on the loop's thread, and the id of that thread. `write_here` collects the result.
+    /// The result of a write on the loop's thread, and the id of that thread. `write_here` collects the
+    /// result.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
-    /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest write.
+    /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest
+    /// write.
     slow: u8,
     /// Whether the loop's second thread is monitoring how long the current log write takes.
     watched: bool,
@@ -81,14 +87,16 @@ struct State {
 #[derive(Debug)]
 struct Writer {
     files: LogWriter,
-    /// The result of appending batches to the log. It is kept here while the `Device` makes those batches durable.
+    /// The result of appending batches to the log. It is kept here while the `Device` makes those batches
+    /// durable.
     appended: Option<Result<Write, LogWriteError>>,
     is_closed: bool,
     space: SpaceCheck,
 }
 
-/// The log of a running replica. The loop's thread writes it while the disk is fast, and the loop's second thread writes it otherwise. If
-/// the `Device` has its own writer thread, that thread does all the writing instead.
+/// The log of a running replica. The loop's thread writes it while the disk is fast, and the loop's second
+/// thread writes it otherwise. If the `Device` has its own writer thread, that thread does all the writing
+/// instead.
 pub(crate) struct Log {
     state: Mutex<State>,
     /// Wakes the loop's second thread, which writes the log when the disk is slow.
@@ -131,8 +139,9 @@ impl Log {
         self.device.has_writer()
     }
 
-    /// Queues a batch. The loop gets [`LoopMessage::Logged`] when the batch is durable. If `may_wait` is set and the disk is fast, this
-    /// returns true, and the caller must call [`write_here`](Self::write_here) at once.
+    /// Queues a batch. The loop gets [`LoopMessage::Logged`] when the batch is durable. If `may_wait` is set
+    /// and the disk is fast, this returns true, and the caller must call [`write_here`](Self::write_here) at
+    /// once.
     pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_wait: bool) -> bool {
         self.shared.progress.add_unwritten(batch.bytes());
         let mut state = self.state.lock();
@@ -158,8 +167,8 @@ impl Log {
         here
     }
 
-    /// Writes on the loop's thread, and returns the result. Returns `None` if the write took so long that the other thread has taken over
-    /// the loop.
+    /// Writes on the loop's thread, and returns the result. Returns `None` if the write took so long that the
+    /// other thread has taken over the loop.
     pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
         self.write();
         self.state
@@ -169,8 +178,9 @@ impl Log {
             .map(|(_, result)| result)
     }
 
-    /// Tries to begin executing decrees on the loop's thread. Returns false if the second thread is busy, and so could not take over the
-    /// loop. After `true`, the caller must call [`end_execution`](Self::end_execution).
+    /// Tries to begin executing decrees on the loop's thread. Returns false if the second thread is busy, and
+    /// so could not take over the loop. After `true`, the caller must call
+    /// [`end_execution`](Self::end_execution).
     pub(crate) fn begin_execution(&self) -> bool {
         let mut state = self.state.lock();
         if state.is_alone || state.writing.is_some() || !state.queue.is_empty() {
@@ -184,7 +194,8 @@ impl Log {
         true
     }
 
-    /// Ends an execution on the loop's thread. Returns false if it took so long that the second thread has taken over the loop.
+    /// Ends an execution on the loop's thread. Returns false if it took so long that the second thread has
+    /// taken over the loop.
     pub(crate) fn end_execution(&self) -> bool {
         let mut state = self.state.lock();
         state.is_alone = false;
@@ -239,8 +250,8 @@ impl Log {
         }
     }
 
-    /// Appends the waiting batches, and calls `flush` to write them. The `Device` calls this, and must call [`tell`](Self::tell)
-    /// afterwards.
+    /// Appends the waiting batches, and calls `flush` to write them. The `Device` calls this, and must call
+    /// [`tell`](Self::tell) afterwards.
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
         let mut state = self.state.lock();
         if state.writing.is_none() {
@@ -265,8 +276,8 @@ impl Log {
         }));
     }
 
-    /// Reports the result of a write. The device calls this when the appended records are durable, or the write has failed. After a
-    /// failure, the replica must not make any further promise [PROTO-30].
+    /// Reports the result of a write. The device calls this when the appended records are durable, or the
+    /// write has failed. After a failure, the replica must not make any further promise [PROTO-30].
     pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
         let has_appended = writer.appended.is_some();
@@ -281,7 +292,8 @@ impl Log {
         let result = appended.map(|appended| self.finish(appended));
         let mut state = self.state.lock();
         if !has_appended {
-            // A failed device takes no more batches, so drop them. Otherwise a stopping replica would wait for them.
+            // A failed device takes no more batches, so drop them. Otherwise a stopping replica would wait
+            // for them.
             state.queue.clear();
         }
         state.end(self.shared.clock.now());
@@ -308,8 +320,8 @@ impl Log {
         write.batches.finish(&self.files, took)
     }
 
-    /// Logs an error when a write starts to hang, and then once a minute. Stops the replica if the write exceeds its time limit. Returns
-    /// when to call this method again.
+    /// Logs an error when a write starts to hang, and then once a minute. Stops the replica if the write
+    /// exceeds its time limit. Returns when to call this method again.
     pub(crate) fn report(&self) -> Option<Instant> {
         let now = self.shared.clock.now();
         let mut state = self.state.lock();
@@ -340,7 +352,8 @@ impl Log {
         limit.into_iter().chain([now + REPORT_INTERVAL]).min()
     }
 
-    /// Waits until the remaining batches are written. No batch may be submitted afterwards. Returns false if the disk hangs.
+    /// Waits until the remaining batches are written. No batch may be submitted afterwards. Returns false if
+    /// the disk hangs.
     pub(crate) fn end(&self) -> bool {
         let until = std::time::Instant::now() + LAST_WRITE;
         let mut state = self.state.lock();
@@ -354,15 +367,15 @@ impl Log {
         true
     }
 
-    /// Closes the log. This frees the unused preallocated space at the end of the log file, and detaches the `Device`. Afterwards the
-    /// replica needs only its member directory to restart.
+    /// Closes the log. This frees the unused preallocated space at the end of the log file, and detaches the
+    /// `Device`. Afterwards the replica needs only its member directory to restart.
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
         if !std::mem::replace(&mut writer.is_closed, true)
             && let Err(error) = writer.files.close().and_then(|()| self.device.detach(self))
         {
-            // A warning is enough: every record is durable in the log or in the journal, and the replica truncates the unused space when it
-            // restarts.
+            // A warning is enough: every record is durable in the log or in the journal, and the replica
+            // truncates the unused space when it restarts.
             tracing::warn!(%error, "cannot close the log in order: the next start completes it");
         }
     }

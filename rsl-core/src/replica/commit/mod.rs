@@ -1,7 +1,7 @@
 //! Makes log records durable, in one batch for each turn (iteration) of the loop.
 //!
-//! The loop submits a batch to the [`Log`], and is told when it is durable. `device.rs` has the two ways to make it durable: a sync of the
-//! log file, and a commit of a journal.
+//! The loop submits a batch to the [`Log`], and is told when it is durable. `device.rs` has the two ways to
+//! make it durable: a sync of the log file, and a commit of a journal.
 
 mod device;
 mod log;

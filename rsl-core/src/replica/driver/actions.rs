@@ -12,7 +12,8 @@ use crate::types::Instant;
 use crate::wire::{Kind, Message};
 
 impl Driver {
-    /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for the caller to perform.
+    /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for
+    /// the caller to perform.
     pub(super) fn perform(&mut self, now: Instant) -> Turned {
         let mut actions = std::mem::take(&mut self.actions);
         let mut turned = Turned::default();
@@ -126,8 +127,8 @@ impl Driver {
             }
             return;
         }
-        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so most of its latency would otherwise
-        // come from this thread going to sleep and waking up.
+        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so most of
+        // its latency would otherwise come from this thread going to sleep and waking up.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
             self.net.expect_message();
         }
@@ -161,8 +162,8 @@ impl Driver {
         }
     }
 
-    /// Tells the callback thread to deliver the notifications up to number `last`. After the loop has ended, the thread that ends the
-    /// replica delivers them instead.
+    /// Tells the callback thread to deliver the notifications up to number `last`. After the loop has ended,
+    /// the thread that ends the replica delivers them instead.
     fn notify(&self, last: Option<u64>) {
         if !self.has_ended
             && let Some(last) = last
@@ -172,7 +173,8 @@ impl Driver {
     }
 
     pub(super) fn callback_task(&self, callback_task: CallbackTask) {
-        // A failed send is ignored. It means that the callback thread has panicked, and that panic stops the loop too.
+        // A failed send is ignored. It means that the callback thread has panicked, and that panic stops the
+        // loop too.
         let _ = self.callback_tasks.send(callback_task);
     }
 }

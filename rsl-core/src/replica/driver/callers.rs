@@ -12,7 +12,8 @@ use crate::replica::shared::{Ending, Refused};
 pub(super) struct Callers {
     /// The status queries from the learn port that this iteration of the loop must answer.
     pub(super) learn_queries: BTreeMap<ConnectionId, Sender<Bytes>>,
-    /// The callers that are changing the members, and wait for the messages that allow the new members to vote.
+    /// The callers that are changing the members, and wait for the messages that allow the new members to
+    /// vote.
     pub(super) introductions: Vec<Sender<Vec<(crate::types::MemberId, crate::wire::Message)>>>,
     bootstraps: BTreeMap<u64, Sender<Result<(), Refused>>>,
     last_bootstrap: u64,

@@ -10,8 +10,8 @@ use crate::replica::shared::PeerHealth;
 use crate::types::{Decree, Instant, MemberId};
 
 impl Driver {
-    /// The health of the peers and of this replica, in this order. Empty unless the replica is primary [PROTO-185]
-    /// [PROTO-186].
+    /// The health of the peers and of this replica, in this order. Empty unless the replica is
+    /// primary [PROTO-185] [PROTO-186].
     pub(super) fn health(&self) -> Vec<PeerHealth> {
         let status = self.node.status();
         if !status.is_primary && status.role != Role::Primary {
@@ -52,8 +52,8 @@ impl Driver {
         self.net.health().into_iter().map(peer).chain([own]).collect()
     }
 
-    /// On a primary, returns for each peer whether it has recently acknowledged a vote. In an idle set, heartbeat replies carry the
-    /// acknowledgements.
+    /// On a primary, returns for each peer whether it has recently acknowledged a vote. In an idle set,
+    /// heartbeat replies carry the acknowledgements.
     pub(super) fn acknowledging(&self, status: &Status, now: Instant) -> Vec<(MemberId, bool)> {
         if status.role != Role::Primary {
             return Vec::new();

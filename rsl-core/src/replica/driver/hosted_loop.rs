@@ -1,4 +1,5 @@
-//! Runs a replica's loop on an event loop that several replicas share. Log writes and callbacks also run on shared threads.
+//! Runs a replica's loop on an event loop that several replicas share. Log writes and callbacks also run on
+//! shared threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +13,14 @@ use crate::engine::{Role, StopReason};
 use crate::runtime::Membership;
 use crate::threads::event_loop::{Client, Turn};
 
-/// The maximum number of consecutive loop iterations for a busy replica. Running them back to back keeps its state in the processor's
-/// cache.
+/// The maximum number of consecutive loop iterations for a busy replica. Running them back to back keeps its
+/// state in the processor's cache.
 const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
 pub(super) struct HostedLoop {
-    /// The loop's state, which holds the directory lock. It is set to `None` when the replica stops, so that the replica can restart
-    /// immediately.
+    /// The loop's state, which holds the directory lock. It is set to `None` when the replica stops, so that
+    /// the replica can restart immediately.
     threads: Option<Arc<LoopThreads>>,
     /// A guard that counts this loop as a running thread in the replica's `ThreadGroup`.
     membership: Option<Membership>,
@@ -30,7 +31,8 @@ impl HostedLoop {
         HostedLoop { threads: Some(threads), membership: Some(membership) }
     }
 
-    /// Stops the replica by running `end` on a worker thread. Stopping waits for the disk, which would block the shared event loop.
+    /// Stops the replica by running `end` on a worker thread. Stopping waits for the disk, which would block
+    /// the shared event loop.
     fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let membership = self.membership.take();
@@ -81,8 +83,8 @@ impl Client for HostedLoop {
                 break timeout;
             }
         };
-        // A primary's timeout may be rounded, so that the heartbeats of many replicas are batched. Other timeouts stay exact, because
-        // rounded election timers would make candidates start at the same time.
+        // A primary's timeout may be rounded, so that the heartbeats of many replicas are batched. Other
+        // timeouts stay exact, because rounded election timers would make candidates start at the same time.
         if driver.node.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }
 

@@ -1,5 +1,5 @@
-//! The two threads of a replica's loop. One runs the loop's turns (iterations) and usually writes the log itself. The other one helps when
-//! the disk is slow or hangs.
+//! The two threads of a replica's loop. One runs the loop's turns (iterations) and usually writes the log
+//! itself. The other one helps when the disk is slow or hangs.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -19,8 +19,9 @@ use crate::replica::shared::Shared;
 use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
 use crate::threads::event_loop::Place;
 
-/// The two threads of a loop. The thread that holds the driver's lock runs the loop, and releases the lock while it writes the log or
-/// executes decrees. If that work takes too long, the other thread takes the lock, and the two swap roles.
+/// The two threads of a loop. The thread that holds the driver's lock runs the loop, and releases the lock
+/// while it writes the log or executes decrees. If that work takes too long, the other thread takes the lock,
+/// and the two swap roles.
 pub(crate) struct LoopThreads {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
@@ -29,7 +30,8 @@ pub(crate) struct LoopThreads {
     servers: Mutex<Option<Servers>>,
     /// The thread that currently runs the loop.
     turning: Mutex<Option<ThreadId>>,
-    /// A guard that counts this replica among those with dedicated threads. It is `None` if the replica uses shared threads.
+    /// A guard that counts this replica among those with dedicated threads. It is `None` if the replica uses
+    /// shared threads.
     _own_threads: Option<Counted>,
 }
 
@@ -40,8 +42,8 @@ impl LoopThreads {
         servers: Servers,
         own: Option<Counted>,
     ) -> Arc<Self> {
-        // Execute decrees on the loop's thread only if the replica has dedicated threads. On a shared event loop, a slow application would
-        // block other replicas, and no second thread could take over.
+        // Execute decrees on the loop's thread only if the replica has dedicated threads. On a shared event
+        // loop, a slow application would block other replicas, and no second thread could take over.
         driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
         let shared = Arc::clone(&driver.shared);
         let servers = Mutex::new(Some(servers));
@@ -56,10 +58,12 @@ impl LoopThreads {
         })
     }
 
-    /// Starts the loop. It runs on the shared event loop `place` if that is given, and otherwise on two dedicated threads.
+    /// Starts the loop. It runs on the shared event loop `place` if that is given, and otherwise on two
+    /// dedicated threads.
     pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
         let runtime = &self.shared.runtime.0;
-        // The panic handler holds only a weak reference. A strong reference could keep the directory locked after the threads have exited.
+        // The panic handler holds only a weak reference. A strong reference could keep the directory locked
+        // after the threads have exited.
         let panicked = |runs_turns| {
             let threads = Arc::downgrade(self);
             move |text| {
@@ -122,8 +126,8 @@ impl LoopThreads {
         }
     }
 
-    /// Writes batches to the log until the replica stops, and then returns true. Returns false earlier if this thread must take over the
-    /// loop, or if it runs on a shared worker and has nothing to write.
+    /// Writes batches to the log until the replica stops, and then returns true. Returns false earlier if
+    /// this thread must take over the loop, or if it runs on a shared worker and has nothing to write.
     fn write_log(&self) -> bool {
         let _span = self.shared.span.enter();
         loop {
@@ -164,8 +168,9 @@ impl LoopThreads {
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
                 continue;
             }
-            // This thread is about to block in a log write. A primary hands the queued decrees to the execution thread, so that clients
-            // need not wait for the write. A secondary applies them later, after it has acknowledged the write.
+            // This thread is about to block in a log write. A primary hands the queued decrees to the
+            // execution thread, so that clients need not wait for the write. A secondary applies them later,
+            // after it has acknowledged the write.
             if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
                 self.shared.execution.changed.notify_one();
             }
@@ -178,7 +183,8 @@ impl LoopThreads {
         }
     }
 
-    /// Ends the replica after its last log write. If the disk hangs, the application is notified without waiting for that write.
+    /// Ends the replica after its last log write. If the disk hangs, the application is notified without
+    /// waiting for that write.
     pub(crate) fn end(&self, reason: &StopReason) {
         let (last, callback_tasks, unloader) = {
             let mut driver = self.driver.lock();
@@ -194,7 +200,8 @@ impl LoopThreads {
         drop(self.servers.lock().take());
     }
 
-    /// Handles a panic of this thread. `began` is true for the thread that was assigned to run the loop first.
+    /// Handles a panic of this thread. `began` is true for the thread that was assigned to run the loop
+    /// first.
     fn panicked(&self, began: bool, text: String) {
         let reason = StopReason::Panicked(text);
         let runs_turns = self.turning.lock().map_or(began, |turning| turning == thread::current().id());

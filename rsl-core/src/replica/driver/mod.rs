@@ -1,5 +1,5 @@
-//! The main loop of a replica. It drives the node, one turn (iteration) at a time, and connects it to the network, the log and the other
-//! threads.
+//! The main loop of a replica. It drives the node, one turn (iteration) at a time, and connects it to the
+//! network, the log and the other threads.
 
 mod actions;
 mod callers;
@@ -47,8 +47,8 @@ pub(crate) struct Driver {
     /// The actions that the node has requested, and the network events for the node's next iteration.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
-    /// `applies_here` is set if the loop's thread executes decrees. `has_unapplied` is set if decrees are queued and no thread has been
-    /// woken to execute them.
+    /// `applies_here` is set if the loop's thread executes decrees. `has_unapplied` is set if decrees are
+    /// queued and no thread has been woken to execute them.
     applies_here: bool,
     has_unapplied: bool,
     paused: bool,
@@ -70,7 +70,8 @@ pub(crate) struct DriverSetup {
 struct Turned {
     /// The log records that the loop's thread must make durable, and then report to the node.
     batch: Option<Batch>,
-    /// If true, the loop must not block on the disk, because it has to handle the next vote. Another thread then writes the batch.
+    /// If true, the loop must not block on the disk, because it has to handle the next vote. Another thread
+    /// then writes the batch.
     is_urgent: bool,
     /// If set, the replica must stop for this reason.
     stop: Option<StopReason>,
@@ -124,7 +125,8 @@ impl Driver {
         match self.net.wait(self.timeout(wake_at)) {
             Ok(()) => {
                 if self.is_paused() {
-                    // Sleep to avoid spinning. A paused loop leaves messages unread, so `net.wait` returns immediately.
+                    // Sleep to avoid spinning. A paused loop leaves messages unread, so `net.wait` returns
+                    // immediately.
                     std::thread::sleep(PAUSED);
                 }
                 self.turn()
@@ -148,8 +150,8 @@ impl Driver {
         Box::new(self.node.status())
     }
 
-    /// Returns how long the loop may sleep: until its next deadline, or until `wake_at` if that is earlier. Returns `None` if there is no
-    /// deadline.
+    /// Returns how long the loop may sleep: until its next deadline, or until `wake_at` if that is earlier.
+    /// Returns `None` if there is no deadline.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
         if self.is_paused() || !self.node.takes_messages() {
             return Some(PAUSED);
@@ -181,15 +183,16 @@ impl Driver {
                 drop(asker.send(known.clone()));
             }
         }
-        // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it answers a query in the same loop
-        // iteration or never [WIRE-34].
+        // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it
+        // answers a query in the same loop iteration or never [WIRE-34].
         if !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
         turned
     }
 
-    /// Passes an event to the node between two iterations of the loop. Returns the reason if the event stops the replica.
+    /// Passes an event to the node between two iterations of the loop. Returns the reason if the event stops
+    /// the replica.
     fn give(&mut self, event: NodeEvent) -> Option<StopReason> {
         let now = self.shared.clock.now();
         self.node.handle(now, event, &mut self.actions);
@@ -198,7 +201,8 @@ impl Driver {
         turned.stop
     }
 
-    /// Handles a message from another thread. If the message stops the replica, returns the reason for the stop.
+    /// Handles a message from another thread. If the message stops the replica, returns the reason for the
+    /// stop.
     fn read(&mut self, message: LoopMessage) -> Option<StopReason> {
         match message {
             LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),

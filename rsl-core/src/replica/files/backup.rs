@@ -14,19 +14,20 @@ use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Un
 use crate::storage::{Disk, OsDisk, ToolDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
-/// Writes a checkpoint to the backup file `path`, and returns the checkpoint's decree. The bytes go to a temporary file, which is renamed
-/// to `path` once it is verified and durable. A new backup is readable only by its owner. A backup that replaces a file keeps that file's
-/// owner. It also keeps the permissions, unless they give everybody access. A symbolic link is followed.
+/// Writes a checkpoint to the backup file `path`, and returns the checkpoint's decree. The bytes go to a
+/// temporary file, which is renamed to `path` once it is verified and durable. A new backup is readable only
+/// by its owner. A backup that replaces a file keeps that file's owner. It also keeps the permissions, unless
+/// they give everybody access. A symbolic link is followed.
 ///
 /// # Errors
-/// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An earlier backup is then left
-/// unchanged.
+/// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An
+/// earlier backup is then left unchanged.
 pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree> {
     replace_backup(path, |file| file.write_checkpoint(checkpoint))
 }
 
-/// Like [`write_backup`], but calls `state` to write the application's state. That state is as of `decree`, and its configuration has the
-/// given `number` and `members`.
+/// Like [`write_backup`], but calls `state` to write the application's state. That state is as of `decree`,
+/// and its configuration has the given `number` and `members`.
 ///
 /// # Errors
 /// Like [`write_backup`].
@@ -50,7 +51,8 @@ pub fn write_unchecked_backup(
     replace_backup(path, |file| file.write_unchecked(decree, number, members, state))
 }
 
-/// Checks that a backup may be written to `path`. This lets the caller reject a bad path before taking a checkpoint.
+/// Checks that a backup may be written to `path`. This lets the caller reject a bad path before taking a
+/// checkpoint.
 ///
 /// # Errors
 /// When `path` is not a regular file, or belongs to a replica.
@@ -92,8 +94,9 @@ fn replace_backup(
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
 }
 
-/// Restores a backup into the member directory `own`, which only its owner can access. All members of the new set must be restored from the
-/// same backup and member list. The new set gets a new identity, so that it cannot be confused with the old set.
+/// Restores a backup into the member directory `own`, which only its owner can access. All members of the new
+/// set must be restored from the same backup and member list. The new set gets a new identity, so that it
+/// cannot be confused with the old set.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -101,8 +104,8 @@ pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Resul
     restore_with_token(backup, own, members, "").map(drop)
 }
 
-/// Like [`restore_directory`], and returns the identity of the new set. Two sets that are restored from the same backup with the same
-/// member ids get the same identity, unless `token` differs.
+/// Like [`restore_directory`], and returns the identity of the new set. Two sets that are restored from the
+/// same backup with the same member ids get the same identity, unless `token` differs.
 ///
 /// # Errors
 /// Like [`restore_directory`].
@@ -117,8 +120,8 @@ pub fn restore_with_token(
     fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
 }
 
-/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own` is a symbolic link, the link is
-/// resolved once, and both steps use that target.
+/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own`
+/// is a symbolic link, the link is resolved once, and both steps use that target.
 fn fill_privately(
     own: &Path,
     fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,
@@ -128,8 +131,8 @@ fn fill_privately(
     fill(own).inspect(|_| make_private(own))
 }
 
-/// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the member directory that holds
-/// those entries. Changes no file.
+/// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the
+/// member directory that holds those entries. Changes no file.
 ///
 /// # Errors
 /// When the backup is damaged, or the logs do not lead from the backup to the restore point.
@@ -138,7 +141,8 @@ pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<Re
     RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 
-/// Like [`restore_with_token`], but also restores the log entries up to `point`. `id` is the member whose directory is created.
+/// Like [`restore_with_token`], but also restores the log entries up to `point`. `id` is the member whose
+/// directory is created.
 ///
 /// # Errors
 /// When the directory has files already, `id` is not among the members, or the logs have changed.

@@ -1,4 +1,5 @@
-//! Copies a state from a member, and runs each of the [`Attempts`] on its own thread. This module is used by replicas and by `rsl backup`.
+//! Copies a state from a member, and runs each of the [`Attempts`] on its own thread. This module is used by
+//! replicas and by `rsl backup`.
 
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -15,7 +16,8 @@ const ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A function that requests the state from a source, and reads the response through [`Watch::reader`].
 type Fetch<'a, S, T> = &'a (dyn Fn(S, &Watch) -> io::Result<T> + Sync);
 
-/// A copy in progress, which tries sources of type `S` until one returns a `T`. Dropping this value cancels all attempts.
+/// A copy in progress, which tries sources of type `S` until one returns a `T`. Dropping this value cancels
+/// all attempts.
 pub struct Copying<'scope, 'env, S: Copy + PartialEq, T> {
     scope: &'scope Scope<'scope, 'env>,
     fetch: Fetch<'env, S, T>,
@@ -38,8 +40,9 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         Copying { scope, fetch, attempts, threads: Vec::new(), begun }
     }
 
-    /// Returns the source and the result of a finished attempt. Otherwise starts the next attempt if one is due, sleeps briefly, and
-    /// returns `None`. `sources` supplies the sources for each new round of attempts.
+    /// Returns the source and the result of a finished attempt. Otherwise starts the next attempt if one is
+    /// due, sleeps briefly, and returns `None`. `sources` supplies the sources for each new round of
+    /// attempts.
     pub fn poll(&mut self, sources: impl FnOnce() -> Vec<S>) -> Option<(S, io::Result<T>)> {
         if let Some(at) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
             let (source, thread) = self.threads.remove(at);
@@ -50,8 +53,8 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
             let fetch = self.fetch;
             let span = tracing::Span::current();
             let own = Arc::clone(&watch);
-            // Mark only a failed attempt as ended. A successful attempt counts as running until `poll` returns its result, so that no other
-            // source is tried meanwhile.
+            // Mark only a failed attempt as ended. A successful attempt counts as running until `poll`
+            // returns its result, so that no other source is tried meanwhile.
             let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
             match thread::Builder::new().name("rsl transfer".to_owned()).spawn_scoped(self.scope, attempt) {
                 Ok(thread) => self.threads.push((source, thread)),

@@ -1,4 +1,5 @@
-//! File handling that uses the operating system: backups, the threads that copy a state, and the timer that paces checkpoints.
+//! File handling that uses the operating system: backups, the threads that copy a state, and the timer that
+//! paces checkpoints.
 
 mod backup;
 mod copying;

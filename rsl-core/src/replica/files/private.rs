@@ -1,7 +1,8 @@
-//! Protects copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
+//! Protects copies of a state from the other users of the machine. On Windows, a new file has the permissions
+//! of its directory.
 //!
-//! As in [`ToolDisk`], owners and permissions are changed through open file handles and not by path, because another user could replace the
-//! file at that path with a link.
+//! As in [`ToolDisk`], owners and permissions are changed through open file handles and not by path, because
+//! another user could replace the file at that path with a link.
 
 use std::fs;
 use std::io;
@@ -12,11 +13,12 @@ use std::sync::{Arc, OnceLock};
 
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
-/// A disk that creates files which only their owner can open. A file is private from the moment of its creation, because otherwise another
-/// user could open it while it is empty and read its contents later.
+/// A disk that creates files which only their owner can open. A file is private from the moment of its
+/// creation, because otherwise another user could open it while it is empty and read its contents later.
 #[derive(Debug)]
 pub enum PrivateDisk {
-    /// Creates a single backup file, owned by the user of this process. The handle is kept, so that the file is never reopened by name.
+    /// Creates a single backup file, owned by the user of this process. The handle is kept, so that the file
+    /// is never reopened by name.
     ForBackup(OnceLock<fs::File>),
     /// Creates the files of a member directory, in the same way as [`ToolDisk::Private`].
     ForMembers,
@@ -102,22 +104,23 @@ pub(crate) fn warn_if_public(directory: &Path) {
     let _ = directory;
 }
 
-/// Makes a member directory inaccessible to other users, so that the files which its replica writes later are private too.
+/// Makes a member directory inaccessible to other users, so that the files which its replica writes later are
+/// private too.
 pub fn make_private(directory: &Path) {
     #[cfg(unix)]
     let closed =
         open_directory(directory).and_then(|open| open.set_permissions(fs::Permissions::from_mode(0o700)));
     #[cfg(not(unix))]
     let closed = io::Result::Ok(());
-    // If the permissions cannot be changed, only log a warning. The directory may be the root of a volume, whose owner has decided who may
-    // access it.
+    // If the permissions cannot be changed, only log a warning. The directory may be the root of a volume,
+    // whose owner has decided who may access it.
     if let Err(error) = closed {
         tracing::warn!(%error, directory = %directory.display(), "the directory keeps its permissions");
     }
 }
 
-/// Gives a new backup the owner and permissions of the earlier file that it replaces. Only the owner gets access to the new backup if the
-/// earlier file was open to all users, or if its group cannot be kept.
+/// Gives a new backup the owner and permissions of the earlier file that it replaces. Only the owner gets
+/// access to the new backup if the earlier file was open to all users, or if its group cannot be kept.
 #[cfg(unix)]
 pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()> {
     let has_group = fchown(file, Some(earlier.uid()), Some(earlier.gid()))

@@ -1,4 +1,5 @@
-//! Detects a member whose actual address differs from its configured address. Both that member and its peers log the mismatch [HARD-104].
+//! Detects a member whose actual address differs from its configured address. Both that member and its peers
+//! log the mismatch [HARD-104].
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,13 +15,15 @@ const ADVICE: &str = "if its machine has several addresses, set listen there to 
                       members, and run `rsl convert DIR --members LIST` with the new addresses on each directory. Behind a proxy or NAT, use TLS and set \
                       known_by_certificate (see docs/RECOVERY.md#a-member-has-moved)";
 
-/// How long an address mismatch must last before it is logged. The delay lets name look-ups finish and peers connect.
+/// How long an address mismatch must last before it is logged. The delay lets name look-ups finish and peers
+/// connect.
 const WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// Compares the actual addresses of members with the addresses that their peers use.
 #[derive(Debug, Default)]
 pub(crate) struct AddressCheck {
-    /// For each peer whose messages came from an unexpected address: when the first and the last such message arrived.
+    /// For each peer whose messages came from an unexpected address: when the first and the last such message
+    /// arrived.
     elsewhere: BTreeMap<MemberId, (Instant, Instant)>,
     peers: LogLimit<MemberId>,
     own: LogLimit,
@@ -29,8 +32,8 @@ pub(crate) struct AddressCheck {
 }
 
 impl AddressCheck {
-    /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to look up their names, and logs
-    /// a warning for each peer that keeps using an unexpected address.
+    /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to
+    /// look up their names, and logs a warning for each peer that keeps using an unexpected address.
     pub(crate) fn heard(
         &mut self,
         now: Instant,
@@ -58,8 +61,8 @@ impl AddressCheck {
         }
     }
 
-    /// Logs a warning if the peers seem to use a wrong address for this replica. `lacks_inbound_peers` means that peers answer this
-    /// replica, but none connects to it.
+    /// Logs a warning if the peers seem to use a wrong address for this replica. `lacks_inbound_peers` means
+    /// that peers answer this replica, but none connects to it.
     pub(crate) fn check_self(
         &mut self,
         now: Instant,
@@ -94,7 +97,8 @@ fn differs(known: &Node, own: &Node) -> bool {
     other_ip || known.rsl_port != own.rsl_port
 }
 
-/// Formats the address and port of `node` as they are written in a member list, and adds the host name if there is one.
+/// Formats the address and port of `node` as they are written in a member list, and adds the host name if
+/// there is one.
 fn place(node: &Node) -> String {
     let address = address_of(node);
     if node.host_name.is_empty() || node.ip.is_unspecified() {
@@ -120,8 +124,8 @@ mod tests {
         }
     }
 
-    /// A peer whose name is resolved in time is not reported; one whose address stays different is. The same holds
-    /// for this replica's own address [HARD-104].
+    /// A peer whose name is resolved in time is not reported; one whose address stays different is. The same
+    /// holds for this replica's own address [HARD-104].
     #[test]
     fn only_what_lasts_is_told() {
         let nodes = vec![node("1", 1), node("2", 2)];

@@ -13,9 +13,10 @@ use crate::types::{Configuration, Instant, MemberId, Node};
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// Both flags apply only to a replica that is configured by host name alone. If `announces_address` is set, the replica announces its
-    /// IP address, because peers cannot see that address on its connections. If `chooses_source` is set, the replica binds outgoing
-    /// connections to that address, although it listens on all addresses.
+    /// Both flags apply only to a replica that is configured by host name alone. If `announces_address` is
+    /// set, the replica announces its IP address, because peers cannot see that address on its connections.
+    /// If `chooses_source` is set, the replica binds outgoing connections to that address, although it
+    /// listens on all addresses.
     announces_address: bool,
     chooses_source: bool,
     own_ip: Option<Ipv4Addr>,
@@ -32,8 +33,8 @@ impl Members {
         let has_only_name = own.ip.is_unspecified() && !own.host().is_empty();
         Members {
             announces_address: has_only_name && config.known_by_certificate,
-            // To choose a source address, the replica must resolve its own host name. Do not choose one for a ported service, which does
-            // not expect that call of `ResolveNode`.
+            // To choose a source address, the replica must resolve its own host name. Do not choose one for a
+            // ported service, which does not expect that call of `ResolveNode`.
             chooses_source: has_only_name
                 && config.local_ip(&own).is_unspecified()
                 && !config.legacy_main_thread,
@@ -55,15 +56,15 @@ impl Members {
         self.configuration.members.nodes.len().saturating_sub(1)
     }
 
-    /// Returns the `Node` that the application sees for `member`. A peer has its resolved address, and this replica has the address that it
-    /// was started with [API-104].
+    /// Returns the `Node` that the application sees for `member`. A peer has its resolved address, and this
+    /// replica has the address that it was started with [API-104].
     pub(crate) fn node(&self, member: MemberId) -> Option<Node> {
         let configured = self.configuration.members.get(member)?;
         Some(if member == self.own.id { self.own.clone() } else { self.resolver.node(configured) })
     }
 
-    /// Switches to a new configuration, and passes its peers to the network and the resolver. If `holds_back` is set, the callback thread
-    /// makes the first look-ups instead of the resolver thread.
+    /// Switches to a new configuration, and passes its peers to the network and the resolver. If `holds_back`
+    /// is set, the callback thread makes the first look-ups instead of the resolver thread.
     pub(crate) fn enter(&mut self, configuration: Configuration, net: &mut PacketService, holds_back: bool) {
         let peers: Vec<Node> =
             configuration.members.nodes.iter().filter(|node| node.id != self.own.id).cloned().collect();
@@ -79,7 +80,8 @@ impl Members {
         self.configuration = configuration;
     }
 
-    /// Passes the resolved addresses of `node` to the network layer. Returns false if `node` is this replica itself.
+    /// Passes the resolved addresses of `node` to the network layer. Returns false if `node` is this replica
+    /// itself.
     pub(crate) fn resolved(
         &mut self,
         now: Instant,
@@ -88,7 +90,8 @@ impl Members {
         events: &mut Vec<NetEvent>,
     ) -> bool {
         if node.id == self.own.id {
-            // Do not announce an IPv6 address. It is represented by a placeholder IPv4 address, which is valid only in this process.
+            // Do not announce an IPv6 address. It is represented by a placeholder IPv4 address, which is
+            // valid only in this process.
             self.own_ip = Some(node.ip).filter(|ip| self.announces_address && real_ip(*ip).is_ipv4());
             if self.chooses_source {
                 net.set_own_addresses(now, self.resolver.addresses(node.id), events);
@@ -106,7 +109,8 @@ impl Members {
         if net.take_answered(member) { self.resolver.confirm(node) } else { self.resolver.want(node) }
     }
 
-    /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host names.
+    /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host
+    /// names.
     pub(crate) fn check_addresses(&mut self, now: Instant, net: &mut PacketService) {
         if let Some(ip) = self.own_ip {
             net.announce_address(ip);

@@ -1,8 +1,9 @@
 //! The resolver thread: finds the addresses of peers without blocking other threads [PROTO-158].
 //!
-//! If a peer has both an address and a host name, the address is tried first. If nothing answers there, or the peer connects from another
-//! address, the address that the name resolves to is used instead. This needs no configuration change [HARD-104]. If a name has several
-//! addresses, they are tried one after another, and the first that works is kept.
+//! If a peer has both an address and a host name, the address is tried first. If nothing answers there, or
+//! the peer connects from another address, the address that the name resolves to is used instead. This needs
+//! no configuration change [HARD-104]. If a name has several addresses, they are tried one after another, and
+//! the first that works is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -18,14 +19,15 @@ use crate::types::{LogLimit, MemberId, Node};
 
 /// How long to wait before retrying the look-up of a peer whose address was not found [WIRE-4].
 const RETRY: Duration = Duration::from_secs(1);
-/// The minimum interval between host name look-ups for a peer that also has a configured IP address. The limit is needed because both
-/// messages and connection failures trigger look-ups.
+/// The minimum interval between host name look-ups for a peer that also has a configured IP address. The
+/// limit is needed because both messages and connection failures trigger look-ups.
 const NAME_PAUSE: Duration = Duration::from_secs(2);
-/// The shortest time for which an address is tried before the next one. A minimum is needed because a peer that is down refuses connections
-/// immediately, at every address.
+/// The shortest time for which an address is tried before the next one. A minimum is needed because a peer
+/// that is down refuses connections immediately, at every address.
 const SHORTEST_USE: Duration = Duration::from_millis(500);
 
-/// The latest look-up result for each peer, as (configured entry, entry returned by the application, addresses found).
+/// The latest look-up result for each peer, as (configured entry, entry returned by the application,
+/// addresses found).
 pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node, Found)>>>;
 
 /// Looks up the addresses of peers, and remembers the results.
@@ -34,21 +36,24 @@ pub(crate) struct Resolver {
     state: Mutex<State>,
     kept: Addresses,
     pub(crate) changed: Signal,
-    /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of them calls the application at
-    /// a time.
+    /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of
+    /// them calls the application at a time.
     pub(crate) turn: Mutex<Option<Box<LookUps>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     wanted: BTreeMap<MemberId, Wanted>,
-    /// The scheduled look-ups, as (time, peer). An entry is stale if `wanted` does not have the same time for that peer.
+    /// The scheduled look-ups, as (time, peer). An entry is stale if `wanted` does not have the same time for
+    /// that peer.
     attempts: BTreeSet<(Instant, MemberId)>,
     /// The latest look-up result for each peer that has been resolved.
     found: BTreeMap<MemberId, Found>,
-    /// The entry that the application returned for each resolved peer. The map is cleared when the configuration changes.
+    /// The entry that the application returned for each resolved peer. The map is cleared when the
+    /// configuration changes.
     nodes: BTreeMap<MemberId, Node>,
-    /// The number of pending calls of [`Resolver::resolve_due`]. The resolver thread pauses while this is above zero.
+    /// The number of pending calls of [`Resolver::resolve_due`]. The resolver thread pauses while this is
+    /// above zero.
     held: usize,
     /// Limits the warnings about each peer.
     said: LogLimit<MemberId>,
@@ -70,7 +75,8 @@ struct Wanted {
 enum Cause {
     /// A new configuration has taken effect. The resolver may keep using the peer's current address.
     Configured,
-    /// A connection on which the peer had answered has closed. The resolver may keep using the peer's current address.
+    /// A connection on which the peer had answered has closed. The resolver may keep using the peer's current
+    /// address.
     Closed,
     /// The address in use does not answer.
     Unreachable,
@@ -91,7 +97,8 @@ pub(crate) struct Found {
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
     named: Vec<Ipv4Addr>,
-    /// When the resolver last looked up the peer's host name. Its usual call to the application does not count.
+    /// When the resolver last looked up the peer's host name. Its usual call to the application does not
+    /// count.
     named_at: Option<Instant>,
 }
 
@@ -100,8 +107,8 @@ impl Resolver {
         Resolver { kept: Addresses::clone(kept), ..Resolver::default() }
     }
 
-    /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each address is used until a new look-up
-    /// replaces it.
+    /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each
+    /// address is used until a new look-up replaces it.
     pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
         let mut state = self.state.lock();
         let mut kept = self.kept.lock();
@@ -115,18 +122,19 @@ impl Resolver {
         kept.iter().filter_map(is_new).collect()
     }
 
-    /// Requests the address of `node`, a configured peer that does not answer. The resolver tries at once, and then every second until it
-    /// succeeds.
+    /// Requests the address of `node`, a configured peer that does not answer. The resolver tries at once,
+    /// and then every second until it succeeds.
     pub(crate) fn want(&self, node: Node) {
         let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
-        // Ignore the failure if the address has only just changed. If the new address keeps failing, the network reports the peer again a
-        // second later.
+        // Ignore the failure if the address has only just changed. If the new address keeps failing, the
+        // network reports the peer again a second later.
         if changed_at.is_none_or(|at| at.elapsed() >= SHORTEST_USE) {
             self.put(node, Cause::Unreachable);
         }
     }
 
-    /// Requests a look-up, like [`want`](Self::want), but keeps the current address if the peer still resolves to it.
+    /// Requests a look-up, like [`want`](Self::want), but keeps the current address if the peer still
+    /// resolves to it.
     pub(crate) fn confirm(&self, node: Node) {
         self.put(node, Cause::Closed);
     }
@@ -138,8 +146,8 @@ impl Resolver {
         found.map(|found| all_of(found.configured, &found.named)).unwrap_or_default()
     }
 
-    /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then checks whether the peer's
-    /// host name resolves to `seen`.
+    /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then
+    /// checks whether the peer's host name resolves to `seen`.
     pub(crate) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
         if !node.host().is_empty() && !self.is_recent(node.id) {
             self.put(node, Cause::Seen(seen));
@@ -164,7 +172,8 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// Resolves the peers of a configuration. Forgets all other peers, and the results for peers whose configured address has changed.
+    /// Resolves the peers of a configuration. Forgets all other peers, and the results for peers whose
+    /// configured address has changed.
     pub(crate) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
         state.wanted.clear();
@@ -177,7 +186,8 @@ impl Resolver {
         }
     }
 
-    /// Returns the configured entry of a peer as the application sees it, with the address and the learn port in use [API-104].
+    /// Returns the configured entry of a peer as the application sees it, with the address and the learn port
+    /// in use [API-104].
     pub(crate) fn node(&self, configured: &Node) -> Node {
         let state = self.state.lock();
         let node = state.nodes.get(&configured.id).cloned().unwrap_or_else(|| {
@@ -194,7 +204,8 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// The main function of the resolver thread. On a shared worker thread, it returns false instead of waiting for work.
+    /// The main function of the resolver thread. On a shared worker thread, it returns false instead of
+    /// waiting for work.
     pub(crate) fn run(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) -> bool {
         loop {
             let (node, cause) = match self.next() {
@@ -206,18 +217,21 @@ impl Resolver {
         }
     }
 
-    /// Pauses the resolver thread until [`resolve_due`](Self::resolve_due) has done the pending look-ups on another thread.
+    /// Pauses the resolver thread until [`resolve_due`](Self::resolve_due) has done the pending look-ups on
+    /// another thread.
     pub(crate) fn hold_back(&self) {
         self.state.lock().held += 1;
     }
 
-    /// Performs the due look-ups on the calling thread. The resolver thread then retries those that have failed.
+    /// Performs the due look-ups on the calling thread. The resolver thread then retries those that have
+    /// failed.
     pub(crate) fn resolve_due(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) {
         let now = Instant::now();
         let is_due = |wanted: &&Wanted| wanted.at <= now;
         let due = |wanted: &Wanted| (wanted.at, wanted.node.clone(), wanted.cause);
         let mut due: Vec<_> = self.state.lock().wanted.values().filter(is_due).map(due).collect();
-        // The look-ups were requested in the order of the member list, and sorting by time restores that order.
+        // The look-ups were requested in the order of the member list, and sorting by time restores that
+        // order.
         due.sort_by_key(|(at, ..)| *at);
         for (_, node, cause) in due {
             self.look_up(machine, mailbox, &node, cause);
@@ -233,8 +247,8 @@ impl Resolver {
         let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
         let Some((mut resolved, found)) = found else { return self.warn(node, failure) };
         let mut state = self.state.lock();
-        // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise the look-up is finished, even
-        // if the address is the same as before [HARD-571].
+        // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise
+        // the look-up is finished, even if the address is the same as before [HARD-571].
         if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != *node) {
             return;
         }
@@ -278,7 +292,8 @@ impl Resolver {
             named: Vec::new(),
             named_at: None,
         };
-        // The address is final if the application has replaced the configured address, or if the peer has no host name to look up.
+        // The address is final if the application has replaced the configured address, or if the peer has no
+        // host name to look up.
         if !is_by_name && resolved.ip != node.ip || node.host().is_empty() {
             let found = Found { is_decided: true, ..first() };
             return Some((resolved, found));
@@ -286,8 +301,8 @@ impl Resolver {
         let mut found = last.filter(|last| !last.is_decided).unwrap_or_else(first);
         let has_whole_name = is_by_name && looked_up.contains(&resolved.ip);
         if is_by_name {
-            // The built-in look-up finds all addresses of the name. If the application used its own name service instead, only one address
-            // is known.
+            // The built-in look-up finds all addresses of the name. If the application used its own name
+            // service instead, only one address is known.
             found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
         }
         let needs_name = match cause {
@@ -312,7 +327,8 @@ impl Resolver {
         Some((Node { ip, ..resolved }, found))
     }
 
-    /// Waits until it is time to look up a peer's address. Returns that peer, and schedules a retry of the look-up.
+    /// Waits until it is time to look up a peer's address. Returns that peer, and schedules a retry of the
+    /// look-up.
     fn next(&self) -> Next<(Node, Cause)> {
         let mut state = self.state.lock();
         loop {
@@ -356,10 +372,11 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
     let chosen = match cause {
         Cause::Seen(seen) if all.contains(&seen) => Some(seen),
         _ if !all.contains(&used) => all.first().copied(),
-        // Try the addresses in numerical order, because a name server may list them in a different order each time.
+        // Try the addresses in numerical order, because a name server may list them in a different order each
+        // time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
-        // Keep the current address. An earlier match arm has already adopted a message's source address if it is one of the peer's known
-        // addresses.
+        // Keep the current address. An earlier match arm has already adopted a message's source address if it
+        // is one of the peer's known addresses.
         Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
     };
     chosen.unwrap_or(used)

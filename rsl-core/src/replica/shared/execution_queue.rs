@@ -1,4 +1,5 @@
-//! Lets the execution thread and the callback thread wait for work from the node's `ExecutionOrder`, and wakes them.
+//! Lets the execution thread and the callback thread wait for work from the node's `ExecutionOrder`, and
+//! wakes them.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ impl ExecutionQueue {
         result
     }
 
-    /// For the callback thread: waits until notifications are due, and passes them to `deliver`, up to number `last`. On a shared worker
-    /// thread, it returns false instead of waiting.
+    /// For the callback thread: waits until notifications are due, and passes them to `deliver`, up to number
+    /// `last`. On a shared worker thread, it returns false instead of waiting.
     pub(crate) fn deliver(&self, last: u64, mut deliver: impl FnMut(Vec<Notification>)) -> bool {
         let mut order = self.state.order.lock();
         while !order.is_delivered(last) {
@@ -49,7 +50,8 @@ impl ExecutionQueue {
         self.due.notify_one();
     }
 
-    /// Blocks until there is work to execute. On a shared worker, which must not block, this returns [`Due::Nothing`] instead.
+    /// Blocks until there is work to execute. On a shared worker, which must not block, this returns
+    /// [`Due::Nothing`] instead.
     pub(crate) fn next(&self) -> Due {
         let mut order = self.state.order.lock();
         loop {

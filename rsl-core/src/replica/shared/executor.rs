@@ -1,4 +1,5 @@
-//! Connects the node's executor to the other threads of a replica, and builds the file paths that are passed to the application.
+//! Connects the node's executor to the other threads of a replica, and builds the file paths that are passed
+//! to the application.
 
 use std::path::{Path, PathBuf};
 
@@ -20,8 +21,9 @@ impl Shared {
         self.name_of(&file)
     }
 
-    /// Returns the path of `file` to show to the application. As in the legacy library, the path starts with the working directory exactly
-    /// as the program gave it. If that path no longer leads to the file, a path that does is returned instead [HARD-399].
+    /// Returns the path of `file` to show to the application. As in the legacy library, the path starts with
+    /// the working directory exactly as the program gave it. If that path no longer leads to the file, a path
+    /// that does is returned instead [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
         let given = &self.given_dir;
         let own = self.config.working_dir();
@@ -51,7 +53,8 @@ impl ExecutionDriver for Shared {
     }
 
     fn replaying(&self, vote: &Vote) {
-        // The peers are unknown during the replay. So report a primary only if the vote's ballot belongs to this replica [API-104].
+        // The peers are unknown during the replay. So report a primary only if the vote's ballot belongs to
+        // this replica [API-104].
         let own = Some(&self.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
         *self.current_primary.lock() = own.cloned();
     }

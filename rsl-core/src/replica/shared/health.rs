@@ -15,8 +15,8 @@ pub struct PeerHealth {
     pub connected: bool,
     /// The number of packets to this member that have not been completely sent yet.
     pub outstanding: u32,
-    /// When the member was marked as failed, which happens at the third consecutive failure. The value is not cleared when the member
-    /// recovers.
+    /// When the member was marked as failed, which happens at the third consecutive failure. The value is not
+    /// cleared when the member recovers.
     pub failed_at: Option<SystemTime>,
     /// When the last send completed or failed.
     pub last_request_sent_at: Option<SystemTime>,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A histogram. Bucket `i` counts the values up to `2^(LOWEST + i)` that do not fall into an earlier bucket. Values that are too large for
-/// the last bucket fall into no bucket, but are included in `count`.
+/// A histogram. Bucket `i` counts the values up to `2^(LOWEST + i)` that do not fall into an earlier bucket.
+/// Values that are too large for the last bucket fall into no bucket, but are included in `count`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Histogram<const LOWEST: u32, const BUCKETS: usize> {
     buckets: [u64; BUCKETS],

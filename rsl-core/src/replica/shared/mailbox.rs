@@ -37,7 +37,8 @@ pub(crate) enum LoopMessage {
     Order(Order, Sender<Result<(), String>>),
     /// A StatusQuery on the learn port [XFER-6].
     LearnQuery {
-        /// The origin of the query. Its connection number differs from that of every connection on the packet port.
+        /// The origin of the query. Its connection number differs from that of every connection on the packet
+        /// port.
         from: Origin,
         /// The query.
         message: Message,
@@ -61,14 +62,14 @@ pub(crate) enum LoopMessage {
     },
     /// A request for the learn ports from which a state can be copied. The primary's port comes last.
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
-    /// Passes a proposed member list and the members' status replies to the node. The reply lists the members that would not participate,
-    /// each with the reason.
+    /// Passes a proposed member list and the members' status replies to the node. The reply lists the members
+    /// that would not participate, each with the reason.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
-    /// Asks for the messages that allow new members with empty directories to vote. The loop replies as soon as the node has these
-    /// messages.
+    /// Asks for the messages that allow new members with empty directories to vote. The loop replies as soon
+    /// as the node has these messages.
     Introductions(Sender<Vec<(MemberId, Message)>>),
-    /// Asks which members must be queried before a membership change. The fields are the change, whether it is forced, and the reply
-    /// channel.
+    /// Asks which members must be queried before a membership change. The fields are the change, whether it
+    /// is forced, and the reply channel.
     Questions(
         crate::wire::admin::Edit,
         bool,
@@ -82,8 +83,8 @@ pub(crate) enum LoopMessage {
     CopyState {
         /// The cookie that the StateCopied callback gets.
         cookie: Cookie,
-        /// The channel that hands the prepared copy to the caller, who then starts it. The channel closes if the replica stops. If this is
-        /// `None`, the callback thread starts the copy.
+        /// The channel that hands the prepared copy to the caller, who then starts it. The channel closes if
+        /// the replica stops. If this is `None`, the callback thread starts the copy.
         caller: Option<Sender<StartCopy>>,
     },
     /// Pause or resume the handling of messages and timers [PROTO-171].
@@ -111,7 +112,8 @@ pub(crate) struct Ending {
 #[derive(Default)]
 pub(crate) struct Mailbox {
     notes: Mutex<Notes>,
-    /// Whether a thread has woken the loop and the loop has not run since. If so, other threads skip the system call that wakes it.
+    /// Whether a thread has woken the loop and the loop has not run since. If so, other threads skip the
+    /// system call that wakes it.
     signalled: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -119,7 +121,8 @@ pub(crate) struct Mailbox {
 #[derive(Debug, Default)]
 struct Notes {
     list: Vec<LoopMessage>,
-    /// Whether the loop has ended. Later messages are dropped, so that callers do not wait for an answer forever.
+    /// Whether the loop has ended. Later messages are dropped, so that callers do not wait for an answer
+    /// forever.
     closed: bool,
 }
 
@@ -168,8 +171,8 @@ impl Mailbox {
         self.post(LoopMessage::Engine(event));
     }
 
-    /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet. The loop reads it in its next
-    /// iteration, and is woken only if the report is `urgent`.
+    /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet.
+    /// The loop reads it in its next iteration, and is woken only if the report is `urgent`.
     pub(crate) fn executed(&self, decree: Decree, save_state: bool, urgent: bool) {
         let report = Event::Executed { decree, save_state };
         let mut notes = self.notes.lock();
@@ -197,7 +200,8 @@ impl Mailbox {
         }
     }
 
-    /// Returns all messages since the last call. A message that is posted during the call wakes the loop again.
+    /// Returns all messages since the last call. A message that is posted during the call wakes the loop
+    /// again.
     pub(crate) fn take(&self) -> Vec<LoopMessage> {
         self.signalled.store(false, Ordering::Release);
         std::mem::take(&mut self.notes.lock().list)
@@ -238,8 +242,8 @@ mod tests {
         mailbox.executed(Decree(7), false, true);
         assert_eq!(wakes.load(Ordering::Relaxed), 2);
     }
-    /// A message posted before the loop starts wakes it. After the end of the loop, a caller gets no answer instead
-    /// of waiting forever.
+    /// A message posted before the loop starts wakes it. After the end of the loop, a caller gets no answer
+    /// instead of waiting forever.
     #[test]
     fn nobody_waits_for_a_loop_that_is_not_there() {
         let mailbox = Mailbox::default();

@@ -1,4 +1,5 @@
-//! Collects the data for the metrics: the state of every replica of a runtime at one moment. The replicas keep running meanwhile.
+//! Collects the data for the metrics: the state of every replica of a runtime at one moment. The replicas
+//! keep running meanwhile.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Weak};
@@ -21,10 +22,11 @@ use crate::types::{Decree, MemberId, Node, SetId};
 
 /// How long the collection of metrics waits for the loops of all replicas.
 const READING_TIMEOUT: Duration = Duration::from_secs(1);
-/// A log write that has been running this long counts as hanging. The metrics then do not query the disk for its free space.
+/// A log write that has been running this long counts as hanging. The metrics then do not query the disk for
+/// its free space.
 const HANGS: Duration = Duration::from_secs(1);
-/// A log write or an event loop counts as stuck after this time. The time is generous, because a restart would not help a replica that is
-/// only slow.
+/// A log write or an event loop counts as stuck after this time. The time is generous, because a restart
+/// would not help a replica that is only slow.
 pub(crate) const STUCK: Duration = Duration::from_secs(10);
 /// An application counts as stuck if it finishes no decree for this long.
 const APPLICATION_STUCK: Duration = Duration::from_secs(30);
@@ -61,9 +63,11 @@ pub(crate) struct Reading {
     pub(crate) writing_for: Duration,
     /// How long the loop has been unresponsive.
     pub(crate) silent_for: Duration,
-    /// How long execution has been stalled while decrees are pending. It is zero while stalls are tolerated, as during a checkpoint.
+    /// How long execution has been stalled while decrees are pending. It is zero while stalls are tolerated,
+    /// as during a checkpoint.
     pub(crate) execution_stands_for: Duration,
-    /// How long the current completion callback of the C ABI has been running. All other calls wait for that callback.
+    /// How long the current completion callback of the C ABI has been running. All other calls wait for that
+    /// callback.
     pub(crate) completing_for: Duration,
     pub(crate) free_space: Option<u64>,
     /// The metrics that the loop has reported, or `None` if the loop has exited or did not reply in time.
@@ -77,7 +81,8 @@ pub(crate) struct LoopReading {
     pub(crate) is_pipelining: bool,
     /// The reason why the replica is not ready, if it does not participate in consensus or lags far behind.
     pub(crate) unready: Option<String>,
-    /// Whether this replica may have diverged: it has executed different requests than another member, and no majority agrees with it.
+    /// Whether this replica may have diverged: it has executed different requests than another member, and no
+    /// majority agrees with it.
     pub(crate) differs: bool,
     /// The status of the service, if the application is a `Replicated`.
     pub(crate) service: Option<crate::node::ServiceStatus>,
@@ -129,7 +134,8 @@ impl Replicas {
         self.read_within(READING_TIMEOUT)
     }
 
-    /// Reads the state of all replicas. If a loop does not answer within `patience`, its metrics are left out.
+    /// Reads the state of all replicas. If a loop does not answer within `patience`, its metrics are left
+    /// out.
     pub(crate) fn read_within(&self, patience: Duration) -> Vec<Reading> {
         Replicas::read_runs(self.runs(), patience)
     }
@@ -221,8 +227,8 @@ impl Reading {
     }
 }
 
-/// Returns how long execution has been stalled. Returns zero if `watch_execution` is off, or while the state is being saved or copied,
-/// because a stall is then tolerated.
+/// Returns how long execution has been stalled. Returns zero if `watch_execution` is off, or while the state
+/// is being saved or copied, because a stall is then tolerated.
 fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
     let is_excused = !shared.config.watch_execution || progress.is_saving() || progress.lacks_state();

@@ -1,5 +1,5 @@
-//! Reads of the local state [PROTO-179..183]. Each read needs the state to have reached a certain decree. For a fast read, the caller
-//! supplies that decree. For a consistent read, the engine determines it.
+//! Reads of the local state [PROTO-179..183]. Each read needs the state to have reached a certain decree. For
+//! a fast read, the caller supplies that decree. For a consistent read, the engine determines it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -16,15 +16,16 @@ use crate::settings::{ByteSize, Config};
 use crate::threads::{Next, Signal};
 use crate::types::Decree;
 
-/// The bytes that each queued read is charged in addition to its payload. With this overhead, the queue's size limit also bounds the number
-/// of tiny reads.
+/// The bytes that each queued read is charged in addition to its payload. With this overhead, the queue's
+/// size limit also bounds the number of tiny reads.
 const OVERHEAD: u64 = 128;
 
 /// How a read is answered when the state is new enough, or when the read times out.
 pub(crate) enum ReadCompletion {
     /// The read is answered by calling the application's callback with this payload and cookie.
     Callback { payload: Bytes, cookie: Cookie },
-    /// A function to call with the result. It must return quickly, because any thread of the replica may call it.
+    /// A function to call with the result. It must return quickly, because any thread of the replica may call
+    /// it.
     Call(Box<dyn FnOnce(Result<(), Refused>) + Send>),
     /// Gets a message as soon as the read index is committed here, however far the application lags.
     Index(mpsc::Sender<()>),
@@ -50,7 +51,8 @@ impl fmt::Debug for ReadCompletion {
 struct Read {
     /// The decree whose state the read needs.
     at: Decree,
-    /// Whether the read must wait until its decree is completely executed. A fast read may run as soon as that execution has begun.
+    /// Whether the read must wait until its decree is completely executed. A fast read may run as soon as
+    /// that execution has begun.
     whole: bool,
     answer: ReadCompletion,
     deadline: Instant,
@@ -60,13 +62,15 @@ struct Read {
 struct Queue {
     /// Reads that can run, in the order in which they became ready.
     ready: VecDeque<Read>,
-    /// Fast reads that wait until execution reaches the decree that they need, keyed by (decree, read number).
+    /// Fast reads that wait until execution reaches the decree that they need, keyed by (decree, read
+    /// number).
     waiting: BTreeMap<(Decree, u64), Read>,
     /// Consistent reads that wait until their decree is completely executed.
     consistent: BTreeMap<(Decree, u64), Read>,
     /// Consistent reads whose required decree is not known yet, keyed by read number.
     asked: BTreeMap<u64, Read>,
-    /// An index of the reads in `waiting`, `asked` and `consistent`. It maps (deadline, read number) to the decree that the read needs.
+    /// An index of the reads in `waiting`, `asked` and `consistent`. It maps (deadline, read number) to the
+    /// decree that the read needs.
     deadlines: BTreeMap<(Instant, u64), Decree>,
     /// The size of all reads in the queue.
     bytes: u64,
@@ -120,11 +124,12 @@ fn deadline(timeout: Duration) -> Instant {
 pub(crate) struct FastReads {
     queue: Mutex<Queue>,
     pub(crate) changed: Signal,
-    /// The smallest decree that a read waits for; `u64::MAX` means none. The execution thread checks it without
-    /// taking the lock.
+    /// The smallest decree that a read waits for; `u64::MAX` means none. The execution thread checks it
+    /// without taking the lock.
     smallest: AtomicU64,
     threshold: u64,
-    /// The upper limit for `Queue::bytes`. As an exception, an empty queue accepts one read of up to `max_len` bytes.
+    /// The upper limit for `Queue::bytes`. As an exception, an empty queue accepts one read of up to
+    /// `max_len` bytes.
     queue_limit: u64,
     max_len: u64,
     progress: Arc<Progress>,
@@ -138,7 +143,8 @@ impl FastReads {
             smallest: AtomicU64::new(u64::MAX),
             threshold: config.fast_read_threshold().into(),
             queue_limit: queue_limit.as_bytes(),
-            // A read may exceed the message size limit, as in the legacy library, because it is never sent over the network.
+            // A read may exceed the message size limit, as in the legacy library, because it is never sent
+            // over the network.
             max_len: queue_limit.as_bytes().max(config.packet_limit()),
             progress,
         }
@@ -154,15 +160,16 @@ impl FastReads {
         self.check(&self.queue.lock(), at, len, timeout).map(drop)
     }
 
-    /// Checks whether a fast read can be accepted. Returns the number of decrees that must still be executed before the read can run.
+    /// Checks whether a fast read can be accepted. Returns the number of decrees that must still be executed
+    /// before the read can run.
     fn check(&self, queue: &Queue, at: Decree, len: usize, timeout: Duration) -> Result<u64, Refused> {
         self.check_len(len)?;
         if queue.closed {
             return Err(Refused::ShuttingDown);
         }
         let distance = at.0.saturating_sub(self.progress.executed().0);
-        // The legacy library treats the distance as signed. So it accepts a read that is 2^63 or more decrees ahead, and aborts that read
-        // at its deadline [HARD-562].
+        // The legacy library treats the distance as signed. So it accepts a read that is 2^63 or more decrees
+        // ahead, and aborts that read at its deadline [HARD-562].
         let is_ahead = distance.cast_signed() > 0;
         let is_late = distance > self.threshold || timeout.is_zero() || self.progress.is_saving();
         if (is_ahead && is_late) || self.progress.lacks_state() {
@@ -193,8 +200,8 @@ impl FastReads {
         self.push(queue, distance == 0, at, ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
-    /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. The staleness check is deferred until the
-    /// reader threads have started.
+    /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. The
+    /// staleness check is deferred until the reader threads have started.
     pub(crate) fn submit_early(
         &self,
         at: Decree,
@@ -258,8 +265,8 @@ impl FastReads {
         Ok(ReadToken(number))
     }
 
-    /// Sets `decree` as the read index of all pending consistent reads up to number `last`. If the state has already reached `decree`, the
-    /// reads that need no application callback are completed here.
+    /// Sets `decree` as the read index of all pending consistent reads up to number `last`. If the state has
+    /// already reached `decree`, the reads that need no application callback are completed here.
     pub(crate) fn found(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
@@ -287,8 +294,9 @@ impl FastReads {
             }
         }
         self.note_smallest(&queue);
-        // Wake a reader thread even if the reads are still waiting for their decree. That decree may have been executed just before the
-        // call of `note_smallest`, in which case the execution thread sends no wake-up.
+        // Wake a reader thread even if the reads are still waiting for their decree. That decree may have
+        // been executed just before the call of `note_smallest`, in which case the execution thread sends no
+        // wake-up.
         let for_readers = !queue.ready.is_empty() || !queue.consistent.is_empty();
         drop(queue);
         if for_readers {
@@ -322,8 +330,8 @@ impl FastReads {
         self.changed.notify_all();
     }
 
-    /// Ends the reads that did not run. Returns the cookies of those that the application must abort. Call this after the
-    /// reader threads have ended.
+    /// Ends the reads that did not run. Returns the cookies of those that the application must abort. Call
+    /// this after the reader threads have ended.
     pub(crate) fn drain(&self) -> Vec<Cookie> {
         let mut queue = self.queue.lock();
         assert!(queue.closed, "reads are drained after closing");
@@ -343,9 +351,9 @@ impl FastReads {
         cookies
     }
 
-    /// Runs the loop of a reader thread, which calls `answer` for each read. `answer` gets `None` instead of the request if the read is
-    /// stale. If `serialize` is set, reads never overlap with execution [PROTO-182]. On a shared worker, this method returns false when no
-    /// read is ready.
+    /// Runs the loop of a reader thread, which calls `answer` for each read. `answer` gets `None` instead of
+    /// the request if the read is stale. If `serialize` is set, reads never overlap with
+    /// execution [PROTO-182]. On a shared worker, this method returns false when no read is ready.
     pub(crate) fn run(
         &self,
         lock: &CallbackLock,
@@ -373,7 +381,8 @@ impl FastReads {
             } else {
                 (None, lock.unlocked())
             };
-            // The read is executed if the state has reached its decree by now, and is aborted as stale otherwise [PROTO-180].
+            // The read is executed if the state has reached its decree by now, and is aborted as stale
+            // otherwise [PROTO-180].
             answer(reached.then_some(&payload), cookie);
         }
     }
@@ -382,8 +391,9 @@ impl FastReads {
     fn next(&self) -> Next<Read> {
         let mut queue = self.queue.lock();
         loop {
-            // This order prevents a lost wake-up. This thread stores `smallest`, the lowest decree that a read waits for, and then reads
-            // `progress`. The execution thread stores `progress` and then reads `smallest`. So at least one thread sees the other's change.
+            // This order prevents a lost wake-up. This thread stores `smallest`, the lowest decree that a
+            // read waits for, and then reads `progress`. The execution thread stores `progress` and then
+            // reads `smallest`. So at least one thread sees the other's change.
             self.note_smallest(&queue);
             let executed = self.progress.executed();
             while queue.waiting.first_key_value().is_some_and(|((at, _), _)| *at <= executed) {
@@ -515,9 +525,9 @@ mod tests {
         assert_eq!(submit(&reads, 10, 1, NO_WAIT), Ok(()));
     }
 
-    /// A read runs when its decree is executed. It is aborted as stale at its deadline, or when a secondary saves a
-    /// checkpoint. The remaining reads are aborted at the end, so each read ends once [PROTO-180] [PROTO-181]
-    /// [API-76] [SCN-47].
+    /// A read runs when its decree is executed. It is aborted as stale at its deadline, or when a secondary
+    /// saves a checkpoint. The remaining reads are aborted at the end, so each read ends
+    /// once [PROTO-180] [PROTO-181] [API-76] [SCN-47].
     #[test]
     fn each_read_ends_once() {
         let (progress, reads) = reads(100);

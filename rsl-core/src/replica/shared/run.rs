@@ -54,8 +54,8 @@ impl Stopwatch for Clock {
     }
 }
 
-/// The state of a replica that any thread may read. It contains neither the state machine nor a thread, so that a
-/// state machine can own its [`Replica`](crate::replica::Replica).
+/// The state of a replica that any thread may read. It contains neither the state machine nor a thread, so
+/// that a state machine can own its [`Replica`](crate::replica::Replica).
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// The state that is shared with the node. Its fields are reached through `Deref`.
@@ -68,8 +68,8 @@ pub(crate) struct Shared {
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory even after the directory is moved.
     pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
-    /// Set if the replica runs the model of the legacy library instead of the engine. The application then sees the whole configuration
-    /// cookie, as it does with the legacy library.
+    /// Set if the replica runs the model of the legacy library instead of the engine. The application then
+    /// sees the whole configuration cookie, as it does with the legacy library.
     pub(crate) models_legacy: std::sync::OnceLock<()>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
@@ -86,7 +86,8 @@ pub(crate) struct Shared {
     pub(crate) reads: FastReads,
     pub(crate) mailbox: Mailbox,
     pub(crate) counters: Counters,
-    /// The execution lag that the loop reported last. It is stored here, so that the liveness probe need not wait for the loop.
+    /// The execution lag that the loop reported last. It is stored here, so that the liveness probe need not
+    /// wait for the loop.
     pub(crate) execution_lag: Mutex<Duration>,
     /// For tests: the members whose messages this replica ignores.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<crate::types::MemberId>>>>,
@@ -94,7 +95,8 @@ pub(crate) struct Shared {
     pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
-    /// The election delay that the application has set in place of the configured one. It survives a restart in place.
+    /// The election delay that the application has set in place of the configured one. It survives a restart
+    /// in place.
     changed_delay: Arc<Mutex<Option<Duration>>>,
     /// Whether the application is currently being notified that this replica has become primary.
     pub(crate) is_promoting: AtomicBool,
@@ -102,7 +104,8 @@ pub(crate) struct Shared {
     pub(crate) current_primary: Mutex<Option<Node>>,
     /// Whether this state was created for a restart in place, and not for the replica's first start.
     pub(crate) is_reload: bool,
-    /// Whether a caller has asked the replica to stop. The request is also honoured during a restart in place.
+    /// Whether a caller has asked the replica to stop. The request is also honoured during a restart in
+    /// place.
     unload_wanted: AtomicBool,
     /// After a restart in place: why the replica had stopped.
     pub(crate) last_stop: Option<StopReason>,
@@ -246,8 +249,8 @@ impl Shared {
         LearnTimeouts { connect: send, send, receive: self.config.receive_timeout }
     }
 
-    /// Returns the maximum size of a log record or checkpoint header fetched from a peer. It exceeds the message limit, because old logs
-    /// can contain larger votes [HARD-360] [HARD-38].
+    /// Returns the maximum size of a log record or checkpoint header fetched from a peer. It exceeds the
+    /// message limit, because old logs can contain larger votes [HARD-360] [HARD-38].
     pub(crate) const fn transfer_limit(&self) -> u64 {
         4 * self.config.packet_limit()
     }
@@ -270,8 +273,8 @@ impl Shared {
 
     /// Marks the replica as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
-        // Update `reason`, which may be out of date. For example, the application may have failed in its final callbacks, or during
-        // startup.
+        // Update `reason`, which may be out of date. For example, the application may have failed in its
+        // final callbacks, or during startup.
         let reason = match (reason, self.failure()) {
             (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
                 if self.service.is_abandoned() =>
@@ -292,15 +295,16 @@ impl Shared {
         }
     }
 
-    /// Records that the replica has restarted in place. Returns the callbacks that wait for the replica to end, so that the caller can move
-    /// them to the new `Shared`.
+    /// Records that the replica has restarted in place. Returns the callbacks that wait for the replica to
+    /// end, so that the caller can move them to the new `Shared`.
     pub(crate) fn reloaded(&self) -> Vec<Watcher> {
         *self.life.lock() = Life::Reloaded;
         self.ended.notify_all();
         self.watchers.take()
     }
 
-    /// Calls `watcher` when the replica has ended. Returns `watcher` instead if a restart in place has replaced this `Shared`.
+    /// Calls `watcher` when the replica has ended. Returns `watcher` instead if a restart in place has
+    /// replaced this `Shared`.
     pub(crate) fn watch(&self, watcher: Watcher) -> Option<Watcher> {
         let life = self.life.lock();
         match &*life {
@@ -320,7 +324,8 @@ impl Shared {
         self.is_reload || !matches!(*self.life.lock(), Life::Starting)
     }
 
-    /// Whether consistent reads are accepted. A replica that restarts in place answers them after the restart.
+    /// Whether consistent reads are accepted. A replica that restarts in place answers them after the
+    /// restart.
     pub(crate) fn takes_reads(&self) -> bool {
         match *self.life.lock() {
             Life::Starting => self.is_reload,
@@ -329,8 +334,8 @@ impl Shared {
         }
     }
 
-    /// Returns true if the state is still being restored, so that a fast read must be queued without a staleness check. The legacy library
-    /// blocks the caller in that case [API-75].
+    /// Returns true if the state is still being restored, so that a fast read must be queued without a
+    /// staleness check. The legacy library blocks the caller in that case [API-75].
     ///
     /// # Errors
     /// When the replica no longer accepts reads.
@@ -353,7 +358,8 @@ impl Shared {
         self.service.abandon();
     }
 
-    /// Waits until the replica stops, and returns the reason. Returns `None` if the replica has restarted in place.
+    /// Waits until the replica stops, and returns the reason. Returns `None` if the replica has restarted in
+    /// place.
     pub(crate) fn wait_for_end(&self) -> Option<StopReason> {
         let mut life = self.life.lock();
         loop {
@@ -365,8 +371,8 @@ impl Shared {
         }
     }
 
-    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. The returned channel receives nothing if the
-    /// replica ends in another way first.
+    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. The returned channel
+    /// receives nothing if the replica ends in another way first.
     pub(crate) fn unload(&self) -> Receiver<Ending> {
         let (unloader, ending) = mpsc::channel();
         self.want_unload();

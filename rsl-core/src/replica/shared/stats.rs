@@ -8,13 +8,14 @@ use parking_lot::Mutex;
 use super::histogram::{Sizes, Times};
 use crate::types::{Decree, Instant};
 
-/// How much each counter has changed since the statistics were last taken [API-29] [API-30]. Times are exact to the microsecond [HARD-526].
+/// How much each counter has changed since the statistics were last taken [API-29] [API-30]. Times are exact
+/// to the microsecond [HARD-526].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// The length of the period that these statistics cover.
     pub capture_time: Duration,
-    /// The number of log entries executed in this period, including empty ones. It is measured as the increase of the current sequence
-    /// number.
+    /// The number of log entries executed in this period, including empty ones. It is measured as the
+    /// increase of the current sequence number.
     pub decrees_executed: u64,
     /// Reads of votes for later execution, and files sent on the learn port.
     pub log_reads: Span,
@@ -28,7 +29,8 @@ pub struct Stats {
     pub syncs: u64,
     /// The time for writing and syncing the log.
     pub sync_time: Duration,
-    /// The time from submitting the first waiting request until the loop passes all waiting requests to the engine.
+    /// The time from submitting the first waiting request until the loop passes all waiting requests to the
+    /// engine.
     pub queueing: Span,
     /// The time from the commit of a log entry until its execution starts.
     pub execution_wait: Span,
@@ -62,8 +64,8 @@ impl Span {
     }
 }
 
-/// The statistics totals since the replica started. Reading them resets nothing, whereas the method `snapshot` starts a new statistics
-/// period.
+/// The statistics totals since the replica started. Reading them resets nothing, whereas the method
+/// `snapshot` starts a new statistics period.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) queueing: Times,
@@ -82,7 +84,8 @@ pub(crate) struct Totals {
     pub(crate) messages_out: u64,
 }
 
-/// The statistics counters of a replica. The loop makes most updates, and contends for the lock only with threads that read the statistics.
+/// The statistics counters of a replica. The loop makes most updates, and contends for the lock only with
+/// threads that read the statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     spans: Mutex<Spans>,
@@ -118,8 +121,8 @@ struct Period {
     messages_out: u64,
 }
 
-/// The counters of the execution thread. They are separate, so that this thread and the loop do not wait for each
-/// other.
+/// The counters of the execution thread. They are separate, so that this thread and the loop do not wait for
+/// each other.
 #[derive(Debug, Default)]
 struct ExecutionSpans {
     wait: Span,
@@ -140,7 +143,8 @@ impl Counters {
         self.spans.lock().period.log_reads.add(bytes, took);
     }
 
-    /// Counts one write and sync of the log. `took` is the duration, and `vote_bytes` gives the size of each log entry that was written.
+    /// Counts one write and sync of the log. `took` is the duration, and `vote_bytes` gives the size of each
+    /// log entry that was written.
     pub(crate) fn log_written(&self, vote_bytes: impl Iterator<Item = u64>, took: Duration) {
         let mut spans = self.spans.lock();
         spans.log_writes.took(took);
@@ -160,7 +164,8 @@ impl Counters {
         spans.voting.took(took);
     }
 
-    /// Records that the loop has taken requests from the queue. `took` is how long the first request has waited.
+    /// Records that the loop has taken requests from the queue. `took` is how long the first request has
+    /// waited.
     pub(crate) fn queued(&self, took: Duration) {
         let mut spans = self.spans.lock();
         spans.period.queueing.add(0, took);
@@ -197,7 +202,8 @@ impl Counters {
     /// Returns the changes since the last snapshot and starts a new period [PROTO-184].
     pub(crate) fn snapshot(&self, now: Instant, executed: Decree) -> Stats {
         let mut spans = self.spans.lock();
-        // Read the counters under the lock, so that a caller never sees lower values than a concurrent caller has already reported.
+        // Read the counters under the lock, so that a caller never sees lower values than a concurrent caller
+        // has already reported.
         let turns = self.turns.load(Ordering::Relaxed);
         let messages_in = self.messages_in.load(Ordering::Relaxed);
         let messages_out = self.messages_out.load(Ordering::Relaxed);

@@ -24,7 +24,8 @@ impl Setup {
         if self.node.rsl_port == 0 {
             return Err(StartError::Members(MemberSetError::ZeroPort(self.node.id)));
         }
-        // Without a learn port, the replica listens on a port that the system chooses, as the legacy library does [HARD-507].
+        // Without a learn port, the replica listens on a port that the system chooses, as the legacy library
+        // does [HARD-507].
         if self.node.effective_learn_port() == 0 {
             tracing::warn!(
                 "RSL port 65535 has no default learn port: other members cannot learn from this one"
@@ -67,8 +68,8 @@ pub enum StartError {
     /// The member list or this replica's own entry is not valid in the configured protocol version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// The packet port is 65535, so there is no default learn port. This error is never returned, because such a replica starts with a
-    /// warning.
+    /// The packet port is 65535, so there is no default learn port. This error is never returned, because
+    /// such a replica starts with a warning.
     #[error("the default learn port, RSL port + 1, is above 65535")]
     NoLearnPort,
     /// The caller gave no member list, but protocol versions up to 3 require one [API-46].
@@ -104,8 +105,8 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Returns the title under which the legacy library reports this failure [API-46]. Failures that do not exist in the legacy library
-    /// have new titles.
+    /// Returns the title under which the legacy library reports this failure [API-46]. Failures that do not
+    /// exist in the legacy library have new titles.
     #[must_use]
     pub const fn title(&self) -> &'static str {
         match self {
@@ -152,8 +153,8 @@ pub enum ReplayError {
     /// The checkpoint and the log cannot be replayed.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The output checkpoint is invalid: its decree is 0, no output directory is given, or the output directory is the one being replayed
-    /// [STOR-69].
+    /// The output checkpoint is invalid: its decree is 0, no output directory is given, or the output
+    /// directory is the one being replayed [STOR-69].
     #[error("a checkpoint needs a decree other than 0 and a directory other than the replayed one")]
     Output,
     /// The checkpoint could not be written.
@@ -187,8 +188,8 @@ mod tests {
         Setup::new(Config::builder("d").build().unwrap(), version, node)
     }
 
-    /// Invalid arguments are refused before the disk is used [API-46] [API-48] [API-121] [PROTO-47] [HARD-507]
-    /// [HARD-512] [HARD-547].
+    /// Invalid arguments are refused before the disk is
+    /// used [API-46] [API-48] [API-121] [PROTO-47] [HARD-507] [HARD-512] [HARD-547].
     #[test]
     fn a_setup_is_checked_first() {
         let (v3, v4) = (ProtocolVersion::V3, ProtocolVersion::V4);

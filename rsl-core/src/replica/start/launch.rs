@@ -26,9 +26,9 @@ use crate::storage::{Preallocation, Restore, Retention};
 use crate::threads::event_loop::Place;
 
 impl Replica {
-    /// Starts a replica from its directory. Blocks during the whole restore: `load_state` and the execution of the
-    /// logged requests run on this thread. Then blocks until the replica listens; if a port is in use, it retries for
-    /// minutes [API-47].
+    /// Starts a replica from its directory. Blocks during the whole restore: `load_state` and the execution
+    /// of the logged requests run on this thread. Then blocks until the replica listens; if a port is in use,
+    /// it retries for minutes [API-47].
     ///
     /// # Errors
     /// When the replica cannot run. All resources are then released, and the caller may try again [HARD-542].
@@ -36,8 +36,8 @@ impl Replica {
         Replica::start_host(setup, |replica| CallbackHost::attach(machine, replica))
     }
 
-    /// Like [`start`](Replica::start), for either a `StateMachine` or a `Replicated` application. `attach` receives the replica's handle,
-    /// and returns the application.
+    /// Like [`start`](Replica::start), for either a `StateMachine` or a `Replicated` application. `attach`
+    /// receives the replica's handle, and returns the application.
     pub(crate) fn start_host(
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
@@ -45,9 +45,10 @@ impl Replica {
         Replica::start_with(setup, attach, None, None)
     }
 
-    /// Starts a replica that runs the consensus core `C` and recovers with `restore`. This is for comparisons with the legacy library; a
-    /// service calls [`start`](Replica::start). Any core other than the engine runs as a legacy member: it has no set identity, so it
-    /// detects neither a sender from another set nor a stale directory.
+    /// Starts a replica that runs the consensus core `C` and recovers with `restore`. This is for comparisons
+    /// with the legacy library; a service calls [`start`](Replica::start). Any core other than the engine
+    /// runs as a legacy member: it has no set identity, so it detects neither a sender from another set nor a
+    /// stale directory.
     ///
     /// # Errors
     /// Like [`start`](Replica::start).
@@ -181,8 +182,8 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
-    // Raise the message limit to fit the last accepted vote, which may exceed the configured limit. An election must still be able to send
-    // that vote in a promise, and to propose it again [DEC-19].
+    // Raise the message limit to fit the last accepted vote, which may exceed the configured limit. An
+    // election must still be able to send that vote in a promise, and to propose it again [DEC-19].
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
     *shared.awaited_port.lock() = Some(learn_port);

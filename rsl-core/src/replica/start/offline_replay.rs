@@ -1,4 +1,5 @@
-//! Offline replay: the application executes the log of a member directory. The replay opens no ports, starts no threads and writes nothing.
+//! Offline replay: the application executes the log of a member directory. The replay opens no ports, starts
+//! no threads and writes nothing.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -16,13 +17,14 @@ use crate::storage::{Disk, OsDisk, Replayed, offline_replay, save_offline_replay
 use crate::types::{Decree, MemberId, Node, ProtocolVersion};
 
 impl Replica {
-    /// Loads the newest usable checkpoint of `directory` at or below decree `max`, and executes the later decrees up to
-    /// `max` [API-57] [API-58]. The replay stops earlier if the logs do not show that the next decree is committed.
-    /// [`current_sequence_number`] returns the last executed decree. All callbacks run on this thread: `load_state`, execution without
-    /// cookies, and `notify_configuration_changed`. The replay takes no lock and writes nothing, so it also works on a read-only copy.
+    /// Loads the newest usable checkpoint of `directory` at or below decree `max`, and executes the later
+    /// decrees up to `max` [API-57] [API-58]. The replay stops earlier if the logs do not show that the next
+    /// decree is committed. [`current_sequence_number`] returns the last executed decree. All callbacks run
+    /// on this thread: `load_state`, execution without cookies, and `notify_configuration_changed`. The
+    /// replay takes no lock and writes nothing, so it also works on a read-only copy.
     ///
-    /// The returned replica has already ended. Its `current_sequence_number` and `configuration` describe the final state. If `max` is 0,
-    /// nothing is executed [API-59].
+    /// The returned replica has already ended. Its `current_sequence_number` and `configuration` describe the
+    /// final state. If `max` is 0, nothing is executed [API-59].
     ///
     /// [`current_sequence_number`]: Replica::current_sequence_number
     ///
@@ -37,12 +39,13 @@ impl Replica {
         run(&disk, directory, max, machine).map(|(replica, _)| replica)
     }
 
-    /// Like [`replay`](Replica::replay), but then writes the state as a checkpoint to the directory `into`. The checkpoint is labelled with
-    /// decree `named`, regardless of the decree that the state has reached [API-60] [STOR-69]. If `max` is 0, there is no state to write.
+    /// Like [`replay`](Replica::replay), but then writes the state as a checkpoint to the directory `into`.
+    /// The checkpoint is labelled with decree `named`, regardless of the decree that the state has
+    /// reached [API-60] [STOR-69]. If `max` is 0, there is no state to write.
     ///
     /// # Errors
-    /// Like [`replay`](Replica::replay). Also fails if `named` is 0, if `into` is an empty path or equals `directory`, or if the checkpoint
-    /// cannot be written.
+    /// Like [`replay`](Replica::replay). Also fails if `named` is 0, if `into` is an empty path or equals
+    /// `directory`, or if the checkpoint cannot be written.
     pub fn replay_to_checkpoint(
         directory: &Path,
         max: Decree,
@@ -50,8 +53,8 @@ impl Replica {
         into: &Path,
         machine: &Arc<dyn StateMachine>,
     ) -> Result<Replica, ReplayError> {
-        // Compare the paths as text, as the legacy library does. Ignore trailing separators, because the legacy library appends one if it
-        // is missing.
+        // Compare the paths as text, as the legacy library does. Ignore trailing separators, because the
+        // legacy library appends one if it is missing.
         let text = |path: &Path| path.to_string_lossy().trim_end_matches(std::path::is_separator).to_owned();
         if named == Decree::ZERO || into.as_os_str().is_empty() || text(into) == text(directory) {
             return Err(ReplayError::Output);

@@ -30,13 +30,14 @@ pub(crate) enum Home {
 /// Starts the threads or tasks that run callbacks.
 struct Callbacks<'a> {
     shared: &'a Arc<Shared>,
-    /// Creates the callback threads. If `None`, the callbacks run as tasks on the threads that replicas share.
+    /// Creates the callback threads. If `None`, the callbacks run as tasks on the threads that replicas
+    /// share.
     spawner: Option<&'a dyn ThreadSpawner>,
 }
 
 impl Callbacks<'_> {
-    /// Runs `body` on a new thread, or as a task on the shared workers. `body` returns true when it has finished. The caller must
-    /// [`attach`] a returned task to the signal that wakes it.
+    /// Runs `body` on a new thread, or as a task on the shared workers. `body` returns true when it has
+    /// finished. The caller must [`attach`] a returned task to the signal that wakes it.
     fn start(
         &self,
         group: &ThreadGroup,
@@ -64,8 +65,8 @@ fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
     }
 }
 
-/// Starts all threads of a replica. The `ThreadSpawner` creates the threads that run callbacks, in the same order as in the legacy
-/// library [API-51].
+/// Starts all threads of a replica. The `ThreadSpawner` creates the threads that run callbacks, in the same
+/// order as in the legacy library [API-51].
 pub(crate) fn spawn(
     launcher: &Launcher,
     shared: &Arc<Shared>,
@@ -147,7 +148,8 @@ pub(crate) fn spawn(
                 let answer = |request: Option<&[u8]>, cookie| {
                     let Some(machine) = machine.state_machine() else { return };
                     match shared.failure() {
-                        // After a failure, the state may contain a partly executed decree, so no read may see it.
+                        // After a failure, the state may contain a partly executed decree, so no read may see
+                        // it.
                         Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
                         None => answer_read(machine, request, cookie),
                     }

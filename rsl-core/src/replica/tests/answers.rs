@@ -10,7 +10,8 @@ use crate::wire::admin::{Answer, Edit, Request};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A command may end the run that carries it out, as `rsl take-state` does. Here the run ends while a wish waits for a majority.
+/// A command may end the run that carries it out, as `rsl take-state` does. Here the run ends while a wish
+/// waits for a majority.
 #[test]
 fn a_command_is_answered_although_the_replica_ends() {
     let set = TestCluster::set_up(

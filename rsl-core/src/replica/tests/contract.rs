@@ -58,8 +58,8 @@ fn executed(events: &[Event]) -> Vec<(Vec<u8>, u64)> {
     events.iter().filter_map(one).collect()
 }
 
-/// The packet listener, the learn listener and outgoing connections use the address of the replica's own entry. With
-/// the option, or if that address is 0, they use all addresses [API-13].
+/// The packet listener, the learn listener and outgoing connections use the address of the replica's own
+/// entry. With the option, or if that address is 0, they use all addresses [API-13].
 #[test]
 fn the_own_address_is_bound() {
     let other = Ipv4Addr::new(127, 99, 99, 99);
@@ -88,14 +88,15 @@ fn the_own_address_is_bound() {
         }
         let mut source = None;
         until(|| peer.accept().map(|(_, from)| source = Some(from.ip())).is_ok());
-        // The system chooses the source address of an unbound connection to a loopback address: that address or
-        // 127.0.0.1.
+        // The system chooses the source address of an unbound connection to a loopback address: that address
+        // or 127.0.0.1.
         assert_eq!(source == Some(place.ip(0).into()), !everywhere, "{source:?}");
         replica.unload();
     }
 }
 
-/// An aborted request may still be executed later, without its cookie, because its vote was in a log [API-73].
+/// An aborted request may still be executed later, without its cookie, because its vote was in a
+/// log [API-73].
 #[test]
 fn an_aborted_request_may_be_executed_later() {
     let place = TestDirectory::new();
@@ -123,9 +124,9 @@ fn an_aborted_request_may_be_executed_later() {
     second.unload();
 }
 
-/// The sequence number never decreases while a replica runs. After a restart it is one lower until an election
-/// confirms the newest logged vote. The directory contains only logs, checkpoints, `Temp`, and files whose names
-/// match no legacy pattern [API-103] [API-26].
+/// The sequence number never decreases while a replica runs. After a restart it is one lower until an
+/// election confirms the newest logged vote. The directory contains only logs, checkpoints, `Temp`, and files
+/// whose names match no legacy pattern [API-103] [API-26].
 #[test]
 fn the_sequence_number_falls_by_a_restart_only() {
     let place = TestDirectory::new();
@@ -175,8 +176,8 @@ fn the_sequence_number_falls_by_a_restart_only() {
     replica.unload();
 }
 
-/// Versions 1 and 2 store no members, so a start in any version needs a member list. After a checkpoint of version 3
-/// has stored the members, the list is optional [API-122].
+/// Versions 1 and 2 store no members, so a start in any version needs a member list. After a checkpoint of
+/// version 3 has stored the members, the list is optional [API-122].
 #[test]
 fn leaving_version_2_takes_a_checkpoint_of_version_3() {
     let place = TestDirectory::new();

@@ -114,8 +114,8 @@ fn start(place: &TestDirectory, serialized: bool) -> (Replica, Arc<Watcher>) {
     (replica, watcher)
 }
 
-/// With serialized fast reads there is no forbidden overlap. Execution overlaps nothing; saving and reads overlap
-/// only each other [PROTO-172] [PROTO-137] [PROTO-182] [API-61] [API-62] [API-78].
+/// With serialized fast reads there is no forbidden overlap. Execution overlaps nothing; saving and reads
+/// overlap only each other [PROTO-172] [PROTO-137] [PROTO-182] [API-61] [API-62] [API-78].
 #[test]
 fn exclusive_callbacks_overlap_nothing() {
     let place = TestDirectory::new();
@@ -132,8 +132,8 @@ fn exclusive_callbacks_overlap_nothing() {
     assert_eq!(watcher.inside.load(Ordering::SeqCst), 0);
 }
 
-/// Without serialization a fast read runs during a long request. The loop continues meanwhile: heartbeats are chosen,
-/// but not executed [API-52] [PROTO-182] [API-61] [API-78] [API-63] [HARD-554].
+/// Without serialization a fast read runs during a long request. The loop continues meanwhile: heartbeats are
+/// chosen, but not executed [API-52] [PROTO-182] [API-61] [API-78] [API-63] [HARD-554].
 #[test]
 fn a_long_request_holds_neither_reads_nor_heartbeats() {
     let place = TestDirectory::new();

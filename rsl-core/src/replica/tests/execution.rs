@@ -241,8 +241,9 @@ fn executed(decree: u64, request: &[u8], cookie: u64) -> Event {
     Event::Executed(decree, request.to_vec(), cookie)
 }
 
-/// Requests are executed in order between Before and After, each with its cookie. Empty decrees cause no callback but
-/// increase the sequence number. An already executed decree is skipped [PROTO-136] [API-70] [API-71].
+/// Requests are executed in order between Before and After, each with its cookie. Empty decrees cause no
+/// callback but increase the sequence number. An already executed decree is
+/// skipped [PROTO-136] [API-70] [API-71].
 #[test]
 fn a_decree_is_executed_request_by_request() {
     let fixture = Fixture::new(vec![]);
@@ -272,8 +273,8 @@ fn a_decree_is_executed_request_by_request() {
 }
 
 /// When the replica loses leadership, it first executes the chosen decrees. Then it aborts requests in order,
-/// including those that had not reached the engine, and then sends the notification. New requests are refused from
-/// the start of this sequence [PROTO-131] [API-105] [API-80] [HARD-556].
+/// including those that had not reached the engine, and then sends the notification. New requests are refused
+/// from the start of this sequence [PROTO-131] [API-105] [API-80] [HARD-556].
 #[test]
 fn a_demotion_aborts_in_order_before_the_notification() {
     let fixture = Fixture::new(vec![]);
@@ -319,9 +320,9 @@ fn a_demotion_counts_until_the_application_knows_it() {
     assert!(!shared.progress.has_untold_demotion());
 }
 
-/// A promotion is announced before waiting decrees and after the end of an earlier term. No decree starts before
-/// that. The recovery is announced in its place in the queue, but not after a demotion [PROTO-129] [PROTO-130]
-/// [API-79].
+/// A promotion is announced before waiting decrees and after the end of an earlier term. No decree starts
+/// before that. The recovery is announced in its place in the queue, but not after a
+/// demotion [PROTO-129] [PROTO-130] [API-79].
 #[test]
 fn a_promotion_goes_before_waiting_decrees() {
     let fixture = Fixture::new(vec![]);
@@ -359,9 +360,9 @@ fn a_promotion_goes_before_waiting_decrees() {
     );
 }
 
-/// A decree that asks for a checkpoint is reported separately, and no decree is executed before the engine has
-/// answered. The save comes before all other jobs, and its next vote is the first vote in the queue [PROTO-139]
-/// [XFER-35] [XFER-33] [API-96].
+/// A decree that asks for a checkpoint is reported separately, and no decree is executed before the engine
+/// has answered. The save comes before all other jobs, and its next vote is the first vote in the
+/// queue [PROTO-139] [XFER-35] [XFER-33] [API-96].
 #[test]
 fn a_requested_checkpoint_is_taken_at_its_decree() {
     let fixture = Fixture::new(vec![]).start();
@@ -386,7 +387,8 @@ fn a_requested_checkpoint_is_taken_at_its_decree() {
     assert!(at(&Event::Save) < at(&Event::Saved(2)) && at(&Event::Saved(2)) < at(&executed(3, b"b", 0)));
 }
 
-/// The engine may have to ask the application before it can order a save, and its questions follow the demotion.
+/// The engine may have to ask the application before it can order a save, and its questions follow the
+/// demotion.
 #[test]
 fn a_demotion_does_not_wait_for_a_checkpoint() {
     let fixture = Fixture::new(vec![]).start();
@@ -410,7 +412,8 @@ fn nothing_waits_for_an_engine_that_is_gone() {
     assert!(fixture.finish().contains(&executed(2, b"b", 0)));
 }
 
-/// A save for a later decree waits for that decree. A release lets execution continue without a checkpoint [XFER-33].
+/// A save for a later decree waits for that decree. A release lets execution continue without a
+/// checkpoint [XFER-33].
 #[test]
 fn a_save_waits_for_its_decree() {
     let fixture = Fixture::new(vec![]).start();
@@ -423,7 +426,8 @@ fn a_save_waits_for_its_decree() {
     fixture.submit([Apply::Release { decree: Decree(1) }]);
     wait_for(&fixture.machine, |events| events.contains(&Event::Saved(2)));
     assert_eq!(*fixture.disk.saved.lock(), [(3, b"state".to_vec())]);
-    // A checkpoint for an earlier decree would contain a later state. The save fails and leaves no file [PROTO-24].
+    // A checkpoint for an earlier decree would contain a later state. The save fails and leaves no
+    // file [PROTO-24].
     fixture.submit([save(1, Some(vote(2, &[])))]);
     let mut inputs = fixture.inputs();
     while !inputs.iter().any(|input| matches!(input, Input::Saved(SaveOutcome::Failed))) {
@@ -433,8 +437,8 @@ fn a_save_waits_for_its_decree() {
     fixture.finish();
 }
 
-/// Votes above the limit stay on disk and are read in order and in portions. Votes with tokens always stay in memory.
-/// Each vote is executed once [SCN-46] [PROTO-134] [PROTO-135] [HARD-335] [HARD-519] [HARD-357].
+/// Votes above the limit stay on disk and are read in order and in portions. Votes with tokens always stay in
+/// memory. Each vote is executed once [SCN-46] [PROTO-134] [PROTO-135] [HARD-335] [HARD-519] [HARD-357].
 #[test]
 fn votes_beyond_the_limit_are_read_back() {
     let big = vec![b'x'; 600_000];
@@ -482,8 +486,8 @@ fn an_unreadable_vote_ends_the_replica() {
     assert_eq!(events[6..], [Event::Aborted(SHUTTING_DOWN, 50), Event::Aborted(NOT_PRIMARY, 60)]);
 }
 
-/// A reconfiguration changes the executed configuration before its notification. The notification has the cookie on
-/// the replica that requested the change [PROTO-142] [API-93] [API-90].
+/// A reconfiguration changes the executed configuration before its notification. The notification has the
+/// cookie on the replica that requested the change [PROTO-142] [API-93] [API-90].
 #[test]
 fn a_reconfiguration_is_executed() {
     let ballot = Ballot::new(1, "1".parse().unwrap());
@@ -500,9 +504,9 @@ fn a_reconfiguration_is_executed() {
     fixture.finish();
 }
 
-/// At the end, votes in memory are executed. Votes that are only on disk are not, and the requests after them are
-/// aborted. Then follow the aborts of the engine's requests and of fast reads, and ShutDown as the last callback
-/// [PROTO-168] [HARD-348] [HARD-349] [API-105].
+/// At the end, votes in memory are executed. Votes that are only on disk are not, and the requests after them
+/// are aborted. Then follow the aborts of the engine's requests and of fast reads, and ShutDown as the last
+/// callback [PROTO-168] [HARD-348] [HARD-349] [API-105].
 #[test]
 fn the_end_has_an_order() {
     let big = vec![b'x'; 1_100_000];

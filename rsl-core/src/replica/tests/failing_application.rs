@@ -6,8 +6,8 @@ use crate::engine::StopReason;
 use crate::replica::{Cookie, Refused};
 use crate::types::ProtocolVersion;
 
-/// One that fails in a restart in place ends its replica as at any other time. One that fails in a request gets nothing further of
-/// that decree.
+/// One that fails in a restart in place ends its replica as at any other time. One that fails in a request
+/// gets nothing further of that decree.
 #[test]
 fn a_failure_of_the_application_ends_its_replica() {
     let cluster =

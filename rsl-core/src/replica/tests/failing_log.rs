@@ -1,5 +1,5 @@
-//! Logs that cannot be synced, are slow or hang: which messages the replica still sends, and which requests it
-//! answers.
+//! Logs that cannot be synced, are slow or hang: which messages the replica still sends, and which requests
+//! it answers.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,8 @@ static SPARED: AtomicU32 = AtomicU32::new(0);
 /// The member whose syncs hang; 0 means none.
 static HANGING: AtomicU32 = AtomicU32::new(0);
 
-/// A file system that calls a function before each sync, with the member's number. The function decides the result.
+/// A file system that calls a function before each sync, with the member's number. The function decides the
+/// result.
 struct TestDisk(fn(u32) -> io::Result<()>);
 
 struct TestFile {
@@ -91,8 +92,8 @@ impl Disk for TestDisk {
     }
 }
 
-/// Secondaries whose log cannot be synced acknowledge nothing and stop. The primary does not execute what it proposed
-/// to them [PROTO-27] [PROTO-16] [PROTO-30] [STOR-21].
+/// Secondaries whose log cannot be synced acknowledge nothing and stop. The primary does not execute what it
+/// proposed to them [PROTO-27] [PROTO-16] [PROTO-30] [STOR-21].
 #[test]
 fn nothing_is_acknowledged_before_the_sync() {
     let cluster = TestCluster::set_up(
@@ -136,9 +137,9 @@ fn executed(cookie: u64) -> impl Fn(&[Event]) -> bool {
     move |events| events.iter().any(|event| matches!(event, Event::Executed(_, _, seen) if *seen == cookie))
 }
 
-/// The disk of the primary hangs. Its requests are still chosen by the majority of the other members. It answers
-/// status queries, steps down and refuses requests. It participates again as soon as the disk works [HARD-323]
-/// [PROTO-27].
+/// The disk of the primary hangs. Its requests are still chosen by the majority of the other members. It
+/// answers status queries, steps down and refuses requests. It participates again as soon as the disk
+/// works [HARD-323] [PROTO-27].
 #[test]
 fn a_replica_whose_disk_hangs_steps_down_and_answers() {
     let cluster = TestCluster::set_up(

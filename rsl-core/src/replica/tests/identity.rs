@@ -32,9 +32,9 @@ fn read(directory: &Path) -> Identity {
     Identity::decode(&fs::read(directory.join(IDENTITY_FILE)).unwrap().into()).unwrap()
 }
 
-/// The first start creates the identity of the directory. A set with a single member also gets its identity, and both
-/// stay. Another member is refused there until the operator removes the file. A damaged file counts as missing
-/// [V7-25] [V7-26].
+/// The first start creates the identity of the directory. A set with a single member also gets its identity,
+/// and both stay. Another member is refused there until the operator removes the file. A damaged file counts
+/// as missing [V7-25] [V7-26].
 #[test]
 fn a_directory_belongs_to_one_member() {
     let place = TestDirectory::new();
@@ -76,8 +76,8 @@ fn add_request(place: &TestDirectory) -> Result<Vec<Vec<u8>>, StartError> {
     Ok(executed.collect())
 }
 
-/// The history is never lost, whatever happens to the identity file. The next start replaces a damaged file. If the
-/// file cannot be read, the start fails and leaves the file unchanged [V7-25].
+/// The history is never lost, whatever happens to the identity file. The next start replaces a damaged file.
+/// If the file cannot be read, the start fails and leaves the file unchanged [V7-25].
 #[test]
 fn no_damage_to_the_identity_file_costs_history() {
     let place = TestDirectory::new();
@@ -98,8 +98,8 @@ fn no_damage_to_the_identity_file_costs_history() {
     assert_eq!(add_request(&place).unwrap().len(), 5);
 }
 
-/// Two sets have the same member ids. A member returns on a directory of the other set, which contains later decrees.
-/// It cannot participate, and the other members keep their history and continue [V7-26] [V7-27].
+/// Two sets have the same member ids. A member returns on a directory of the other set, which contains later
+/// decrees. It cannot participate, and the other members keep their history and continue [V7-26] [V7-27].
 #[test]
 fn a_directory_of_another_set_is_not_taken_in() {
     let [mut own, other] = [0; 2].map(|_| TestCluster::start(ProtocolVersion::V6));
@@ -135,8 +135,9 @@ fn a_directory_of_another_set_is_not_taken_in() {
     own.unload();
 }
 
-/// Two members are put back from early snapshots, and serve. The third remembers that their logs were once longer, and tells them so as
-/// soon as they connect. It has another history, so they do not fall into doubt, in which they would wait for it forever [V7-46].
+/// Two members are put back from early snapshots, and serve. The third remembers that their logs were once
+/// longer, and tells them so as soon as they connect. It has another history, so they do not fall into doubt,
+/// in which they would wait for it forever [V7-46].
 #[test]
 fn a_member_with_another_history_cannot_show_that_a_directory_is_old() {
     let mut set = TestCluster::start(ProtocolVersion::V6);

@@ -53,8 +53,8 @@ fn executions(events: &[Event]) -> Vec<(Vec<u8>, u64)> {
     events.iter().filter_map(executed).collect()
 }
 
-/// The table of results for each state: before the start (U), as primary (P), after the end (X). Also the order of
-/// callbacks in sections 22.1 and 22.6 [API-108] [API-46] [API-55] [HARD-545] [HARD-563] [HARD-516].
+/// The table of results for each state: before the start (U), as primary (P), after the end (X). Also the
+/// order of callbacks in sections 22.1 and 22.6 [API-108] [API-46] [API-55] [HARD-545] [HARD-563] [HARD-516].
 #[test]
 fn results_and_callbacks_from_start_to_end() {
     let place = TestDirectory::new();
@@ -134,8 +134,8 @@ fn results_and_callbacks_from_start_to_end() {
     assert!(!events.contains(&Event::Status(false)));
 }
 
-/// At the end all waiting requests are aborted, and then the fast reads. Each cookie is returned once, and ShutDown
-/// is the last callback [PROTO-168] [API-105] [API-106].
+/// At the end all waiting requests are aborted, and then the fast reads. Each cookie is returned once, and
+/// ShutDown is the last callback [PROTO-168] [API-105] [API-106].
 #[test]
 fn unloading_completes_or_aborts_everything() {
     let place = TestDirectory::new();
@@ -166,7 +166,8 @@ fn unloading_completes_or_aborts_everything() {
     cookies.extend(aborted);
     // These are the requests of the loop above.
     cookies.retain(|cookie| *cookie > 0);
-    // Requests are committed while the application is blocked, so a fast disk may reach the read's decree before the unload.
+    // Requests are committed while the application is blocked, so a fast disk may reach the read's decree
+    // before the unload.
     if events.iter().any(|event| matches!(event, Event::Executed(decree, ..) if *decree >= ahead.0)) {
         assert!(events.contains(&Event::FastRead(1000)), "a read that can run is not aborted");
         cookies.push(1000);
@@ -177,8 +178,8 @@ fn unloading_completes_or_aborts_everything() {
     assert_eq!(events.last(), Some(&Event::ShutDown));
 }
 
-/// Unloading inside a callback only starts the end. Waiting, pausing and bootstrap are refused there. A request from
-/// inside `execute` gets a later decree [API-66] [API-107] [PROTO-174] [HARD-576].
+/// Unloading inside a callback only starts the end. Waiting, pausing and bootstrap are refused there. A
+/// request from inside `execute` gets a later decree [API-66] [API-107] [PROTO-174] [HARD-576].
 #[test]
 fn callbacks_may_call_but_not_wait() {
     let place = TestDirectory::new();
@@ -233,9 +234,9 @@ fn a_panic_in_an_announcement_releases_the_directory() {
     start(&place).0.unload();
 }
 
-/// A requested checkpoint is saved at its decree. If the application declines, it is saved after saving is allowed
-/// again. A restart loads the checkpoint and replays the rest without cookies [API-70] [API-95] [API-96] [API-97]
-/// [API-98] [API-99] [API-72] [XFER-38] [HARD-574].
+/// A requested checkpoint is saved at its decree. If the application declines, it is saved after saving is
+/// allowed again. A restart loads the checkpoint and replays the rest without
+/// cookies [API-70] [API-95] [API-96] [API-97] [API-98] [API-99] [API-72] [XFER-38] [HARD-574].
 #[test]
 fn checkpoints_are_taken_and_loaded() {
     let place = TestDirectory::new();
@@ -269,8 +270,8 @@ fn checkpoints_are_taken_and_loaded() {
     replica.unload();
 }
 
-/// Only one replica can use a directory [DEC-26]. A second start fails, and succeeds after the first replica has
-/// ended [HARD-542].
+/// Only one replica can use a directory [DEC-26]. A second start fails, and succeeds after the first replica
+/// has ended [HARD-542].
 #[test]
 fn a_directory_has_one_replica() {
     let place = TestDirectory::new();
@@ -293,8 +294,8 @@ fn a_member_id_that_is_no_directory_fails_the_start() {
     assert!(matches!(error, StartError::Directory(_)), "{error}");
 }
 
-/// Requests that wait together share a decree and one Before and After. An exclusive request has its own decree and
-/// keeps its place [API-68] [API-69] [API-71].
+/// Requests that wait together share a decree and one Before and After. An exclusive request has its own
+/// decree and keeps its place [API-68] [API-69] [API-71].
 #[test]
 fn waiting_requests_share_a_decree() {
     let place = TestDirectory::new();
@@ -322,8 +323,8 @@ fn waiting_requests_share_a_decree() {
     assert_eq!(events.iter().filter(|event| **event == Event::After).count(), 3);
 }
 
-/// If a replayed request asks for a checkpoint, the checkpoint is saved during the start, on the starting thread,
-/// even if saving was disabled before [API-100] [XFER-46].
+/// If a replayed request asks for a checkpoint, the checkpoint is saved during the start, on the starting
+/// thread, even if saving was disabled before [API-100] [XFER-46].
 #[test]
 fn a_replayed_request_saves_at_once() {
     let place = TestDirectory::new();
@@ -365,8 +366,8 @@ fn a_pause_holds_the_loop() {
     replica.unload();
 }
 
-/// After the last decree all requests are refused, and the last decree is still executed. The statistics count them
-/// [API-29] [API-74] [PROTO-99].
+/// After the last decree all requests are refused, and the last decree is still executed. The statistics
+/// count them [API-29] [API-74] [PROTO-99].
 #[test]
 fn the_last_decree_drains() {
     let place = TestDirectory::new();
@@ -386,8 +387,8 @@ fn the_last_decree_drains() {
     replica.unload();
 }
 
-/// The spawner creates the threads that run callbacks, in the legacy order and with the legacy priorities. If the
-/// spawner refuses, the start fails [API-51] [PROTO-170].
+/// The spawner creates the threads that run callbacks, in the legacy order and with the legacy priorities. If
+/// the spawner refuses, the start fails [API-51] [PROTO-170].
 #[test]
 fn callback_threads_come_from_the_spawner() {
     #[derive(Debug, Default)]
@@ -421,9 +422,9 @@ fn callback_threads_come_from_the_spawner() {
     assert_eq!(created, [0, 3, 0, 0, 0]);
 }
 
-/// Started for a bootstrap, the replica is inactive without members. Bootstrap checks its arguments in order. Then
-/// the set is stored, and a restart needs no second call. A single member can change its configuration [API-90]
-/// [API-91] [API-49] [API-88] [API-89] [API-93] [SCN-2] [SCN-3] [SCN-4].
+/// Started for a bootstrap, the replica is inactive without members. Bootstrap checks its arguments in order.
+/// Then the set is stored, and a restart needs no second call. A single member can change its
+/// configuration [API-90] [API-91] [API-49] [API-88] [API-89] [API-93] [SCN-2] [SCN-3] [SCN-4].
 #[test]
 fn a_sole_member_is_bootstrapped() {
     let place = TestDirectory::new();

@@ -25,8 +25,8 @@ fn executed(events: &[Event]) -> Vec<(u64, Vec<u8>)> {
     events.iter().filter_map(one).collect()
 }
 
-/// All callbacks come on the calling thread, without cookies. The directory stays unchanged. Afterwards only the
-/// getters of the handle are useful [API-57] [API-58] [API-59] [API-60] [XFER-51] [STOR-66] [STOR-69].
+/// All callbacks come on the calling thread, without cookies. The directory stays unchanged. Afterwards only
+/// the getters of the handle are useful [API-57] [API-58] [API-59] [API-60] [XFER-51] [STOR-66] [STOR-69].
 #[test]
 fn a_directory_is_replayed() {
     let place = TestDirectory::new();

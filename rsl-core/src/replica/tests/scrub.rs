@@ -12,7 +12,8 @@ fn saved(events: &[Event]) -> usize {
     events.iter().filter(|event| matches!(event, Event::Saved(_))).count()
 }
 
-/// A bit of this kind of file changes. The replica takes another checkpoint, and the next start needs no damaged file.
+/// A bit of this kind of file changes. The replica takes another checkpoint, and the next start needs no
+/// damaged file.
 fn is_replaced(extension: &str, from_end: usize) {
     let place = TestDirectory::new();
     let recorder = Arc::new(Recorder::default());

@@ -29,7 +29,8 @@ fn start(setup: Setup) -> Result<(Replica, Arc<Recorder>), StartError> {
     Ok((Replica::start(setup, Arc::clone(&recorder) as _)?, recorder))
 }
 
-/// A runtime has its own metrics and journal. Closing it ends its replicas and threads, and leaves another one working.
+/// A runtime has its own metrics and journal. Closing it ends its replicas and threads, and leaves another
+/// one working.
 #[test]
 fn runtimes_share_nothing() {
     let (place, other_place) = (TestDirectory::new(), TestDirectory::new());
@@ -55,8 +56,8 @@ fn runtimes_share_nothing() {
     assert_eq!(other.close(Duration::from_secs(60)), Ok(()));
 }
 
-/// Callbacks that hang, or panic, and a replica that ends leave the others as they are. After an orderly end, no directory
-/// needs the journal.
+/// Callbacks that hang, or panic, and a replica that ends leave the others as they are. After an orderly end,
+/// no directory needs the journal.
 #[test]
 fn replicas_do_not_disturb_each_other() {
     let place = TestDirectory::new();

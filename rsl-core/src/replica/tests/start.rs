@@ -47,9 +47,9 @@ fn start(place: &TestDirectory) -> (Replica, Arc<Threads>) {
     (Replica::start(setup, Arc::clone(&machine) as _).unwrap(), machine)
 }
 
-/// The start creates directories, deletes temporary files and restores the state on the calling thread. Both ports
-/// listen when it returns. A port that is in use is tried 60 times every 5 s, the learn port 120 times every second
-/// [PROTO-167].
+/// The start creates directories, deletes temporary files and restores the state on the calling thread. Both
+/// ports listen when it returns. A port that is in use is tried 60 times every 5 s, the learn port 120 times
+/// every second [PROTO-167].
 #[test]
 fn a_start_prepares_restores_and_listens() {
     let me = std::thread::current().id();

@@ -12,7 +12,8 @@ use crate::settings::{ByteSize, ConfigBuilder, Setup};
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// Long, so that no member replaces a primary that a busy machine delays. The first election does not wait for it.
+/// Long, so that no member replaces a primary that a busy machine delays. The first election does not wait
+/// for it.
 const ELECTION_DELAY: Duration = Duration::from_secs(40);
 
 pub(super) struct TestCluster {
@@ -87,8 +88,8 @@ impl TestCluster {
         self.replicas.iter().map(describe).collect()
     }
 
-    /// Has a primary other than `not` execute a request, and returns its index. On a busy machine an earlier primary
-    /// may lose leadership first.
+    /// Has a primary other than `not` execute a request, and returns its index. On a busy machine an earlier
+    /// primary may lose leadership first.
     pub(super) fn serve(&self, request: &[u8], cookie: u64, not: Option<usize>) -> usize {
         loop {
             let index = self.primary(not);
@@ -107,9 +108,9 @@ impl TestCluster {
         }
     }
 
-    /// Has a primary execute a request and waits until all replicas follow a primary that has executed it. Returns
-    /// the index of that primary, which may be another one. Candidates of the first election may be active until
-    /// then.
+    /// Has a primary execute a request and waits until all replicas follow a primary that has executed it.
+    /// Returns the index of that primary, which may be another one. Candidates of the first election may be
+    /// active until then.
     pub(super) fn settle(&self, request: &[u8], cookie: u64) -> usize {
         self.serve(request, cookie, None);
         until_ok(|| {
@@ -181,9 +182,9 @@ fn terms(events: &[Event]) -> String {
     text
 }
 
-/// Leadership changes four times while requests are submitted. Every accepted cookie is returned exactly once, and
-/// none between a demotion and the next promotion. All replicas execute the same requests at the same decrees
-/// [API-65] [API-70] [API-80] [API-85] [API-105] [API-67] [PROTO-131] [PROTO-12] [SCN-13].
+/// Leadership changes four times while requests are submitted. Every accepted cookie is returned exactly
+/// once, and none between a demotion and the next promotion. All replicas execute the same requests at the
+/// same decrees [API-65] [API-70] [API-80] [API-85] [API-105] [API-67] [PROTO-131] [PROTO-12] [SCN-13].
 #[test]
 fn every_cookie_comes_back_once_while_leadership_moves() {
     let cluster =
@@ -195,8 +196,8 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
         let target = (primary + 1) % 3;
         let mut promote_at = Instant::now() + Duration::from_millis(60);
         let deadline = Instant::now() + TEST_TIMEOUT;
-        // An attempt ends when the candidate has to learn a decree. On a busy machine that can be every one, until the load
-        // ends [PROTO-122].
+        // An attempt ends when the candidate has to learn a decree. On a busy machine that can be every one,
+        // until the load ends [PROTO-122].
         let load_until = Instant::now() + Duration::from_secs(10);
         // The old primary gets requests until another one leads.
         while cluster.leader(Some(primary)).is_none() {
@@ -218,8 +219,8 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
         }
         primary = cluster.primary(Some(primary));
     }
-    // All replicas learn everything that was chosen: an empty decree of the last primary makes them execute the
-    // earlier decrees.
+    // All replicas learn everything that was chosen: an empty decree of the last primary makes them execute
+    // the earlier decrees.
     until(|| (0..3).all(|index| cluster.executed(index).len() == cluster.executed(0).len()));
     cluster.unload();
     for (index, accepted) in accepted.iter().enumerate() {
@@ -254,8 +255,8 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
     }
 }
 
-/// A primary that relinquishes leadership ends with this reason and the callbacks of section 22.6. Another member
-/// becomes primary at once, and nothing is lost [SCN-29] [API-86] [PROTO-113] [PROTO-114] [PROTO-168].
+/// A primary that relinquishes leadership ends with this reason and the callbacks of section 22.6. Another
+/// member becomes primary at once, and nothing is lost [SCN-29] [API-86] [PROTO-113] [PROTO-114] [PROTO-168].
 #[test]
 fn a_relinquishing_primary_is_succeeded_at_once() {
     // The wait for a successor fails long before this election delay ends.
@@ -284,8 +285,9 @@ fn a_relinquishing_primary_is_succeeded_at_once() {
     cluster.unload();
 }
 
-/// A primary lists the peers in the order of the configuration, then itself, with the payload of their answers to
-/// votes. Other replicas list nothing [PROTO-185] [PROTO-186] [API-28] [API-126] [HARD-523] [HARD-356] [API-84].
+/// A primary lists the peers in the order of the configuration, then itself, with the payload of their
+/// answers to votes. Other replicas list nothing [PROTO-185] [PROTO-186] [API-28] [API-126] [HARD-523]
+/// [HARD-356] [API-84].
 #[test]
 fn a_primary_knows_its_peers() {
     let cluster = TestCluster::start(ProtocolVersion::V6);
@@ -322,8 +324,8 @@ fn a_primary_knows_its_peers() {
     cluster.unload();
 }
 
-/// With the configuration option the flag decides, and the application is not asked. A request is not chosen until
-/// the other members answer [SCN-31] [API-83] [API-125].
+/// With the configuration option the flag decides, and the application is not asked. A request is not chosen
+/// until the other members answer [SCN-31] [API-83] [API-125].
 #[test]
 fn the_global_flag_decides_about_answers() {
     let cluster = TestCluster::with(ProtocolVersion::V6, |config| {
@@ -335,8 +337,8 @@ fn the_global_flag_decides_about_answers() {
     let accept = |yes| {
         for (replica, _) in others.iter().map(|index| &cluster.replicas[*index]) {
             replica.set_accept_messages(yes);
-            // The flag is set in the turn that answers the first query, so it is in force when the second one is
-            // answered.
+            // The flag is set in the turn that answers the first query, so it is in force when the second one
+            // is answered.
             assert!(replica.status().is_some() && replica.status().is_some());
         }
     };
@@ -352,8 +354,8 @@ fn the_global_flag_decides_about_answers() {
     cluster.unload();
 }
 
-/// CopyStateFromReplica without any checkpoint, with an equally new one, with older ones only, and with a newer one.
-/// A secondary serves fast reads [PROTO-183] [SCN-53] [API-101] [XFER-26].
+/// CopyStateFromReplica without any checkpoint, with an equally new one, with older ones only, and with a
+/// newer one. A secondary serves fast reads [PROTO-183] [SCN-53] [API-101] [XFER-26].
 #[test]
 fn a_checkpoint_is_copied_on_request() {
     let cluster = TestCluster::start(ProtocolVersion::V6);
@@ -411,8 +413,9 @@ fn a_checkpoint_is_copied_on_request() {
     cluster.unload();
 }
 
-/// A removed member gets the notification, becomes inactive and keeps running. The primary that proposed the change
-/// gets its cookie and then loses its role. The remaining members elect a new primary [API-90] [API-91] [API-92].
+/// A removed member gets the notification, becomes inactive and keeps running. The primary that proposed the
+/// change gets its cookie and then loses its role. The remaining members elect a new
+/// primary [API-90] [API-91] [API-92].
 #[test]
 fn a_member_that_is_left_out_becomes_inactive() {
     let cluster = TestCluster::start(ProtocolVersion::V6);
@@ -444,9 +447,9 @@ fn a_member_that_is_left_out_becomes_inactive() {
     cluster.unload();
 }
 
-/// With the option, a primary that relinquishes leadership restarts in place. It aborts waiting requests, gives up
-/// its role and loads its state again without a ShutDown. The same handle then follows the next primary, and starts
-/// no election for one election delay [PROTO-169] [HARD-321] [HARD-380].
+/// With the option, a primary that relinquishes leadership restarts in place. It aborts waiting requests,
+/// gives up its role and loads its state again without a ShutDown. The same handle then follows the next
+/// primary, and starts no election for one election delay [PROTO-169] [HARD-321] [HARD-380].
 #[test]
 fn a_relinquishing_primary_reloads_in_place() {
     let cluster =
@@ -483,8 +486,8 @@ fn a_relinquishing_primary_reloads_in_place() {
     assert_eq!(recorder.events().last(), Some(&Event::ShutDown));
 }
 
-/// A replica that is too far behind copies a checkpoint. With the option it restarts in place: it keeps its handle,
-/// reports StateCopied but no ShutDown, and then follows the primary [HARD-380] [XFER-24].
+/// A replica that is too far behind copies a checkpoint. With the option it restarts in place: it keeps its
+/// handle, reports StateCopied but no ShutDown, and then follows the primary [HARD-380] [XFER-24].
 #[test]
 fn a_copied_checkpoint_is_loaded_in_place() {
     let (version, small) =
@@ -528,8 +531,8 @@ fn a_copied_checkpoint_is_loaded_in_place() {
     cluster.unload();
 }
 
-/// A consistent read at any replica sees the last request that was answered, at once and without a log record. After the
-/// end, and without a majority, it ends too.
+/// A consistent read at any replica sees the last request that was answered, at once and without a log
+/// record. After the end, and without a majority, it ends too.
 #[test]
 fn consistent_reads_see_the_last_request() {
     // A read that waited for a heartbeat would exceed its limit, and the heartbeat would be logged.

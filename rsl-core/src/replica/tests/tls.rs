@@ -12,8 +12,8 @@ use crate::replica::{Cookie, Grouping, Replica};
 use crate::settings::Setup;
 use crate::types::{MemberSet, ProtocolVersion};
 
-/// Certificates are replaced member by member under load, and connections with the old one end. The primary stays, and
-/// every request is executed [TLS-1] [TLS-24].
+/// Certificates are replaced member by member under load, and connections with the old one end. The primary
+/// stays, and every request is executed [TLS-1] [TLS-24].
 #[test]
 fn certificates_are_rotated_without_an_election() {
     let authority = Authority::new("root");

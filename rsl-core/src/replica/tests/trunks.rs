@@ -47,7 +47,8 @@ fn submit(set: &Set, request: &'static [u8]) {
     }
 }
 
-/// The sets continue when their trunks break under load, and all members execute the same. No trunk outlasts them [V7-28].
+/// The sets continue when their trunks break under load, and all members execute the same. No trunk outlasts
+/// them [V7-28].
 #[test]
 fn sets_outlive_their_trunks() {
     let (place, processes) = (TestDirectory::new(), [(); 3].map(|()| Trunks::new().unwrap()));

@@ -1,8 +1,9 @@
 //! Computes the digest of a state, and checks in the same pass whether JSON can represent the state [V7-60].
 //!
-//! Digests are stored in the log, so any change of the algorithm needs a new version number in [`SCHEME`](super::SCHEME). In general,
-//! values with the same JSON have the same digest. The exception is the order of a sequence, which is hashed only if the state stores the
-//! sequence in a standard list, such as a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
+//! Digests are stored in the log, so any change of the algorithm needs a new version number in
+//! [`SCHEME`](super::SCHEME). In general, values with the same JSON have the same digest. The exception is
+//! the order of a sequence, which is hashed only if the state stores the sequence in a standard list, such as
+//! a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -15,7 +16,8 @@ use serde::ser::{self, Serialize};
 use super::Error;
 use crate::replicated::command_hash::mix;
 
-/// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a text.
+/// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a
+/// text.
 const JSON_NUMBER: &str = "$serde_json::private::Number";
 
 /// The format in which a state must be saved so that it loads correctly.
@@ -23,8 +25,8 @@ const JSON_NUMBER: &str = "$serde_json::private::Number";
 pub(super) enum Form {
     #[default]
     Json,
-    /// JSON may fail to restore the state, because a map has numeric keys. If `serde` buffers that map while loading, it reads the keys as
-    /// strings.
+    /// JSON may fail to restore the state, because a map has numeric keys. If `serde` buffers that map while
+    /// loading, it reads the keys as strings.
     Doubtful,
     Binary,
 }
@@ -34,7 +36,8 @@ pub(super) struct Survey {
     pub(super) hash: u64,
     pub(super) form: Form,
     pub(super) depth: u32,
-    /// If the traversal of the state skipped a value because it is nested too deeply, the name of the field that contains the value.
+    /// If the traversal of the state skipped a value because it is nested too deeply, the name of the field
+    /// that contains the value.
     pub(super) too_deep: Option<&'static str>,
 }
 
@@ -49,7 +52,8 @@ impl Survey {
 }
 
 struct Pass {
-    /// The stack address at which hashing began. A value between this address and the current stack frame is a temporary.
+    /// The stack address at which hashing began. A value between this address and the current stack frame is
+    /// a temporary.
     stack: usize,
     max_depth: u32,
     found: Cell<Survey>,
@@ -135,8 +139,8 @@ enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 struct Hashed {
-    /// The hash. It is 0 for a value that is zero, empty or `None`, and for a struct of such values. The digest ignores a field whose hash
-    /// is 0, so a later build may add such a field.
+    /// The hash. It is 0 for a value that is zero, empty or `None`, and for a struct of such values. The
+    /// digest ignores a field whose hash is 0, so a later build may add such a field.
     hash: u64,
     kind: Kind,
 }
@@ -149,7 +153,8 @@ const fn append(hash: u64, word: u64) -> u64 {
     (hash.rotate_left(29) ^ word).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB)
 }
 
-/// Hashes a string. Its 8-byte words go alternately into two hashes, so that the processor can overlap the multiplications.
+/// Hashes a string. Its 8-byte words go alternately into two hashes, so that the processor can overlap the
+/// multiplications.
 #[inline]
 fn text_hash(text: &str) -> u64 {
     let (words, rest) = text.as_bytes().as_chunks();
@@ -171,11 +176,13 @@ const fn integer(bits: u128) -> Hashed {
     Hashed { hash: if bits < 256 { low } else { spread }, kind: Kind::Scalar }
 }
 
-/// The hash of a list. Up to seven items whose hashes are below 256 are packed into one word, so that a list of bytes is hashed quickly.
+/// The hash of a list. Up to seven items whose hashes are below 256 are packed into one word, so that a list
+/// of bytes is hashed quickly.
 #[derive(Clone, Copy)]
 struct List {
     hash: u64,
-    /// A buffer of small items that are not yet mixed into `hash`, one byte per item. A leading 1 bit marks where the bytes begin.
+    /// A buffer of small items that are not yet mixed into `hash`, one byte per item. A leading 1 bit marks
+    /// where the bytes begin.
     waiting: u64,
 }
 
@@ -213,10 +220,11 @@ struct Hasher<'a> {
     field: &'static str,
     /// The name of the value's type, as declared in the enclosing type.
     type_name: &'static str,
-    /// Whether the value is stored in the state itself. Otherwise it may be a temporary that a `Serialize` implementation has made.
+    /// Whether the value is stored in the state itself. Otherwise it may be a temporary that a `Serialize`
+    /// implementation has made.
     is_stored: bool,
-    /// Whether the value is inside an internally tagged enum or inside a struct with `#[serde(flatten)]`. Serde buffers such values when it
-    /// deserializes them.
+    /// Whether the value is inside an internally tagged enum or inside a struct with `#[serde(flatten)]`.
+    /// Serde buffers such values when it deserializes them.
     is_buffered: bool,
     /// The value is directly inside a `Some`.
     is_some: bool,
@@ -224,15 +232,16 @@ struct Hasher<'a> {
 
 impl<'a> Hasher<'a> {
     fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        // Treat a slice as a temporary. A field cannot have a slice type, so the slice comes from a `Serialize` implementation, which may
-        // have just built it on the heap.
+        // Treat a slice as a temporary. A field cannot have a slice type, so the slice comes from a
+        // `Serialize` implementation, which may have just built it on the heap.
         let is_stored =
             self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
         Hasher { is_stored, ..self }.lent(value)
     }
 
-    /// Hashes a value like `nested`, but does not check whether the value is a temporary made by a `Serialize` implementation. That check
-    /// would misjudge the items of a collection, which `serde` passes through temporary references.
+    /// Hashes a value like `nested`, but does not check whether the value is a temporary made by a
+    /// `Serialize` implementation. That check would misjudge the items of a collection, which `serde` passes
+    /// through temporary references.
     #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
@@ -298,8 +307,8 @@ struct CompoundDigest<'a> {
     sum: u64,
     /// The hash of the map key whose value comes next, and whether that key is the name of a field.
     key: (u64, bool),
-    /// Whether the value is a collection of the standard library. If such a collection is part of the state rather than a temporary
-    /// (`is_stored`), so are its items.
+    /// Whether the value is a collection of the standard library. If such a collection is part of the state
+    /// rather than a temporary (`is_stored`), so are its items.
     lends: bool,
 }
 
@@ -323,7 +332,8 @@ impl CompoundDigest<'_> {
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-        // No real field can have the type `str`, so a `str` value must be the tag that `serde` adds for an enum.
+        // No real field can have the type `str`, so a `str` value must be the tag that `serde` adds for an
+        // enum.
         self.inner.is_buffered |= type_name::<T>() == "str";
         let value =
             Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;

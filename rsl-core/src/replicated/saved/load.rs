@@ -1,4 +1,5 @@
-//! Loads a saved state: `serde_state!` replaces the factory's object, and `json_state!` overwrites it [V7-60].
+//! Loads a saved state: `serde_state!` replaces the factory's object, and `json_state!` overwrites
+//! it [V7-60].
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read};

@@ -1,10 +1,10 @@
 //! The macros that give a state its `save`, its `load` and a digest.
 
-/// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into
-/// the state's `impl Application`, with the name of the type. The calling crate needs `serde_json`.
+/// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it
+/// into the state's `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
-/// A load replaces the factory's object with what `Deserialize` returns, so a field with `#[serde(skip)]` gets
-/// its default. Two optional lists follow the type, in this order:
+/// A load replaces the factory's object with what `Deserialize` returns, so a field with `#[serde(skip)]`
+/// gets its default. Two optional lists follow the type, in this order:
 ///
 /// - `keep` names the skipped fields that keep the factory's value, such as `limit` or `rules.limit`.
 /// - `removed` names the saved values that this build drops on purpose. A load fails at any other value that

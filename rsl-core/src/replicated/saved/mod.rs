@@ -1,7 +1,8 @@
 //! Saves, loads and checks a state for [`serde_state!`](crate::serde_state) and `json_state!` [V7-60].
 //!
-//! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other state is saved as CBOR. The
-//! macro passes in the `serde_json` functions; the module [`json`](super::json) explains why.
+//! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other
+//! state is saved as CBOR. The macro passes in the `serde_json` functions; the module [`json`](super::json)
+//! explains why.
 
 mod digest;
 mod frozen;
@@ -26,18 +27,20 @@ pub use self::frozen::load;
 pub use self::load::{Kept, Loader, locate, replace};
 use super::StoreResult;
 
-/// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 used version 0.
+/// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release
+/// 1.1.0 used version 0.
 pub const SCHEME: u32 = 2;
 
 /// The first bytes of a state that is saved as CBOR. The nesting depth of the state follows them.
 const MAGIC: &[u8; 8] = b"RSLCBOR1";
-/// The maximum nesting depth of a saved state. A deeper state could overflow an ordinary stack when it is dropped.
+/// The maximum nesting depth of a saved state. A deeper state could overflow an ordinary stack when it is
+/// dropped.
 const MAX_DEPTH: u32 = 4096;
 /// The greatest nesting depth that `serde_json` reads. An ordinary stack is enough for this depth.
 const JSON_DEPTH: u32 = 127;
 const STACK_PER_LEVEL: usize = 32 << 10;
-/// The size of the largest initial state that is checked at startup. The limit is needed because the check holds three copies of the state
-/// in memory.
+/// The size of the largest initial state that is checked at startup. The limit is needed because the check
+/// holds three copies of the state in memory.
 const MAX_CHECKED: usize = 1 << 20;
 
 /// The `serde_json` functions that read and write one type.
@@ -140,7 +143,8 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
     if depth <= JSON_DEPTH {
         write::write(state, &mut into).map_err(io::Error::other)?;
     } else {
-        // A deep state is serialized on a thread with a larger stack. `into` cannot move to that thread, so buffer the bytes.
+        // A deep state is serialized on a thread with a larger stack. `into` cannot move to that thread, so
+        // buffer the bytes.
         let mut bytes = Vec::new();
         with_stack(depth, || write::write(state, &mut bytes))?;
         into.write_all(&bytes)?;
@@ -154,7 +158,8 @@ fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
     written.is_ok() && (json.parse)(&bytes).is_ok()
 }
 
-/// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if they cannot.
+/// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if
+/// they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
     let mut bytes = vec![0; MAX_CHECKED];
     let mut cure = "repair its `Serialize`";

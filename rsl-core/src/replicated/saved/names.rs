@@ -1,8 +1,9 @@
 //! Finds the values of a checkpoint for which the state has no field [V7-60].
 //!
-//! A plain struct tells its deserializer which values it ignores. With `tag`, `untagged` or `flatten`, `serde`
-//! first copies all values into a buffer, and tells nobody which of them it uses. One rule covers both: a name
-//! that was ignored or buffered is unknown if the loaded state saves it less often at the same place.
+//! A plain struct tells its deserializer which values it ignores. With `tag`, `untagged` or `flatten`,
+//! `serde` first copies all values into a buffer, and tells nobody which of them it uses. One rule covers
+//! both: a name that was ignored or buffered is unknown if the loaded state saves it less often at the same
+//! place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

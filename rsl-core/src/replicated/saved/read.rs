@@ -11,7 +11,8 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny,
 use super::write::SOME;
 use super::{Error, Loader};
 
-/// The name prefix of the private types that `serde_json` serializes as a struct but deserializes as a newtype.
+/// The name prefix of the private types that `serde_json` serializes as a struct but deserializes as a
+/// newtype.
 pub(super) const OF_SERDE_JSON: &str = "$serde_json::private::";
 
 /// Reads a state. `depth` is its nesting depth.
@@ -91,7 +92,8 @@ impl<R: Read> Reader<R> {
         Ok(value)
     }
 
-    /// Reads a list or a map with `visit`, and then consumes the end marker. The visitor of a tuple would leave that marker unread.
+    /// Reads a list or a map with `visit`, and then consumes the end marker. The visitor of a tuple would
+    /// leave that marker unread.
     fn parts<T>(
         &mut self,
         visit: impl FnOnce(&mut CompoundReader<'_, R>) -> Result<T, Error>,

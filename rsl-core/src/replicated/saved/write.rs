@@ -1,7 +1,7 @@
 //! Writes a state as CBOR, in the shape that it would have in JSON.
 //!
-//! Only the low-level encoder of `ciborium` is used. The crate's own serializer is unsuitable because, like JSON, it writes `Some(None)` as
-//! `None`.
+//! Only the low-level encoder of `ciborium` is used. The crate's own serializer is unsuitable because, like
+//! JSON, it writes `Some(None)` as `None`.
 
 use std::io::{self, Write};
 
@@ -10,8 +10,8 @@ use serde::ser::{self, Serialize};
 
 use super::Error;
 
-/// The CBOR tag that distinguishes `Some(None)` from `None`. It is written before a `null`, once for each enclosing `Some`. The CBOR
-/// registry calls this tag "indirection".
+/// The CBOR tag that distinguishes `Some(None)` from `None`. It is written before a `null`, once for each
+/// enclosing `Some`. The CBOR registry calls this tag "indirection".
 pub(super) const SOME: u64 = 22_098;
 
 pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
@@ -50,7 +50,8 @@ struct Writer<W: Sink> {
     somes: usize,
 }
 
-/// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum variant, otherwise one.
+/// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum
+/// variant, otherwise one.
 struct CompoundWriter<'a, W: Sink> {
     writer: &'a mut Writer<W>,
     ends: usize,

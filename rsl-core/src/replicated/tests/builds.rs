@@ -146,7 +146,8 @@ async fn a_proof_does_not_stop_the_execution() {
     tokio::join!(set.member(0).checkpoint(), meanwhile).0.unwrap();
 }
 
-/// The directory has a checkpoint of 100, a command of 5 after it, and their digest. It is never changed [V7-58].
+/// The directory has a checkpoint of 100, a command of 5 after it, and their digest. It is never
+/// changed [V7-58].
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_that_reads_the_past_differently_stops_at_its_first_start() {
     let (place, members) = (Place::new(), members(1));
@@ -310,7 +311,8 @@ impl Application for Words {
     crate::serde_state!(Words);
 }
 
-/// The directory is never changed. Its digest has another scheme, and its commands have one field less [V7-60] [V7-61].
+/// The directory is never changed. Its digest has another scheme, and its commands have one field
+/// less [V7-60] [V7-61].
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_directory_of_the_first_json_state_opens() {
     let (place, kept) =

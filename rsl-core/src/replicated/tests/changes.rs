@@ -191,7 +191,8 @@ async fn a_member_of_the_other_address_family_is_refused() {
     set[0].shutdown().await;
 }
 
-/// A restored set has the client addresses of the old one in its members. What each member is given for itself counts.
+/// A restored set has the client addresses of the old one in its members. What each member is given for
+/// itself counts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_announces_its_own_client_address() {
     let (directory, listed) = (crate::net::tls::fixture::Place::new(), members(3));

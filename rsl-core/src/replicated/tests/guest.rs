@@ -48,8 +48,8 @@ async fn a_read_waits_for_a_batch_without_its_thread() {
     let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, move || empty.clone()).await.unwrap();
     member.write_anywhere(&None, TEST_TIMEOUT).await.unwrap();
-    // The read has its confirmation before the batch begins, and is polled only during that. A read whose confirmation arrives during
-    // its first poll is over too early for that.
+    // The read has its confirmation before the batch begins, and is polled only during that. A read whose
+    // confirmation arrives during its first poll is over too early for that.
     let mut read = loop {
         let mut read = Box::pin(member.read(|state| state.count));
         if std::future::poll_fn(|context| std::task::Poll::Ready(read.as_mut().poll(context)))

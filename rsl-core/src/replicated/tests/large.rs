@@ -130,7 +130,8 @@ async fn a_digest_that_fails_proves_no_checkpoint() {
     assert!(failure.contains("the digest of the state fails: out of memory"), "{failure}");
 }
 
-/// A set of three, and its leader. The leader's sum is too high by 1,000, and it has left the last digest to the others.
+/// A set of three, and its leader. The leader's sum is too high by 1,000, and it has left the last digest to
+/// the others.
 async fn with_wrong_leader(
     create: impl Fn() -> Slow + Clone + Send + Sync + 'static,
 ) -> (TestSet<Slow>, usize) {
@@ -184,7 +185,8 @@ async fn an_upgrade_to_another_digest_does_not_save_a_wrong_leader() {
     assert_eq!(set.member(leader).read(|slow| slow.sum.load(Ordering::SeqCst)).await, Ok(5));
 }
 
-/// A table that its constructor allocates. Each object has its own count, and all share the sum of the commands.
+/// A table that its constructor allocates. Each object has its own count, and all share the sum of the
+/// commands.
 struct Table {
     slots: Vec<u8>,
     shared: Arc<Mutex<u8>>,

@@ -74,7 +74,8 @@ async fn a_read_sees_no_state_of_a_later_run() {
     set.iter().for_each(|member| member.replica().unload());
 }
 
-/// A leader that hands over keeps its state. The call ends although the member leads again when it is polled [HARD-321].
+/// A leader that hands over keeps its state. The call ends although the member leads again when it is
+/// polled [HARD-321].
 #[tokio::test]
 async fn a_handover_reloads_nothing() {
     let directory = Place::new();
@@ -98,7 +99,8 @@ async fn a_handover_reloads_nothing() {
     set.iter().for_each(|member| member.replica().unload());
 }
 
-/// A wait for a checkpoint ends with the leadership that has asked for it, whatever the role is when it is polled.
+/// A wait for a checkpoint ends with the leadership that has asked for it, whatever the role is when it is
+/// polled.
 #[tokio::test]
 async fn a_checkpoint_is_not_awaited_in_a_later_term() {
     use crate::node::{Host as _, Notification};

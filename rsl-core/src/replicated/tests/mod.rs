@@ -108,7 +108,8 @@ async fn write(set: &[Replicated<Texts>], command: &str) -> String {
     }
 }
 
-/// Tasks of the runtime that started the replica help all callers. Those of another runtime notice nothing when it ends.
+/// Tasks of the runtime that started the replica help all callers. Those of another runtime notice nothing
+/// when it ends.
 #[test]
 fn calls_outlive_the_runtime() {
     let directory = crate::net::tls::fixture::Place::new();
@@ -134,7 +135,8 @@ fn calls_outlive_the_runtime() {
     second.block_on(async { tokio::time::timeout(Duration::from_secs(20), all).await }).unwrap();
 }
 
-/// Writes return their answers, and reads at every member see them. Others name the leader with its client address.
+/// Writes return their answers, and reads at every member see them. Others name the leader with its client
+/// address.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_are_seen_everywhere() {
     let directory = crate::net::tls::fixture::Place::new();
@@ -182,7 +184,8 @@ async fn writes_are_seen_everywhere() {
     }
 }
 
-/// Without the default, a member that hands over the leadership restarts in place. Reads that begin meanwhile are answered after that.
+/// Without the default, a member that hands over the leadership restarts in place. Reads that begin meanwhile
+/// are answered after that.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_outlive_a_restart_in_place() {
     let directory = crate::net::tls::fixture::Place::new();
@@ -381,7 +384,8 @@ fn unreadable_commands_are_not_replicated() {
     assert!(request.ends_with(b"command"));
 }
 
-/// Answers without a form reach the first caller. When the application fails to save or panics, every call ends.
+/// Answers without a form reach the first caller. When the application fails to save or panics, every call
+/// ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_troubled_application_hangs_no_call() {
     let directory = crate::net::tls::fixture::Place::new();

@@ -8,8 +8,8 @@ use super::*;
 use crate::net::tls::fixture::Place;
 use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
-/// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The files `broken`, `no-sync` and
-/// `half-load` make it fail, and `hang` holds its snapshot.
+/// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The files
+/// `broken`, `no-sync` and `half-load` make it fail, and `hang` holds its snapshot.
 struct Ledger {
     directory: PathBuf,
     kept: (Vec<String>, BTreeMap<u32, Vec<u8>>),
@@ -207,7 +207,8 @@ async fn a_snapshot_that_hangs_hides_no_other_source_and_a_slow_one_is_waited_fo
     }
 }
 
-/// The source has stored more than it knows to be chosen after its restart, and nothing is chosen until the other has a state.
+/// The source has stored more than it knows to be chosen after its restart, and nothing is chosen until the
+/// other has a state.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_majority_with_one_far_behind_works_after_a_restart() {
     let mut set = with_one_far_behind().await;
@@ -333,7 +334,8 @@ async fn no_change_removes_all_who_have_the_state() {
     tokio::join!(only.shutdown(), new.shutdown());
 }
 
-/// Every later release opens a checkpoint that points to a store, the notes in there, and requests with a time.
+/// Every later release opens a checkpoint that points to a store, the notes in there, and requests with a
+/// time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_directory_opens() {
     let (place, kept) =

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::engine::StopReason;
 
-/// Counts its commands, and answers with the count and the name of its thread. The command `wait` blocks until it gets a message.
+/// Counts its commands, and answers with the count and the name of its thread. The command `wait` blocks
+/// until it gets a message.
 struct Named(u64, Arc<Mutex<mpsc::Receiver<()>>>);
 
 impl Application for Named {
@@ -32,7 +33,8 @@ impl Application for Named {
     }
 }
 
-/// A set of one whose loop has applied a command, the number of its commands, and the sender that ends a wait.
+/// A set of one whose loop has applied a command, the number of its commands, and the sender that ends a
+/// wait.
 async fn on_loop(directory: &Path) -> (Replicated<Named>, u64, mpsc::Sender<()>) {
     let (sender, receiver) = mpsc::channel();
     let receiver = Arc::new(Mutex::new(receiver));

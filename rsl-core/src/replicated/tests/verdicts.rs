@@ -395,7 +395,8 @@ async fn a_right_state_becomes_ready_alone_with_a_member_down_and_with_another_d
     }
 }
 
-/// The result of a command depends on something that has changed since, and the service declares no versions [V7-58].
+/// The result of a command depends on something that has changed since, and the service declares no
+/// versions [V7-58].
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_helps_when_all_members_contradict_the_log() {
     let day = |mistake| Build { version: 0, mistake, ..OLD };

@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicU32;
 use super::*;
 use crate::net::tls::fixture::Place;
 
-/// A command is the version that it needs, and is answered with that of the set. One of 100 is answered with the own quirk.
+/// A command is the version that it needs, and is answered with that of the set. One of 100 is answered with
+/// the own quirk.
 struct Versioned {
     own: u32,
     set: u32,
@@ -126,7 +127,8 @@ async fn a_command_that_an_earlier_run_has_applied_cannot_be_skipped() {
     assert!(refusal.starts_with("this member has applied the command in an earlier run"), "{refusal}");
 }
 
-/// The directory was written by the release that has brought versions and skips, and is never changed [V7-52].
+/// The directory was written by the release that has brought versions and skips, and is never
+/// changed [V7-52].
 #[tokio::test]
 async fn a_kept_directory_has_its_version_and_skips_its_poison() {
     let place = Place::new();

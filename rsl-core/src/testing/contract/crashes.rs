@@ -1,5 +1,5 @@
-//! Checks that a reopened store has lost nothing that was synced, and that its state matches the log position in its `Notes` (the library's
-//! metadata).
+//! Checks that a reopened store has lost nothing that was synced, and that its state matches the log position
+//! in its `Notes` (the library's metadata).
 
 use std::fmt::Debug;
 use std::io::{self, Read};
@@ -19,11 +19,12 @@ use crate::testing::Flaw;
 
 /// The number of batches that are applied without a `sync` while crashes are simulated.
 const UNSYNCED: usize = 3;
-/// The pause between two copies of the store's files during a batch. It is shorter than most commits that wait for a disk.
+/// The pause between two copies of the store's files during a batch. It is shorter than most commits that
+/// wait for a disk.
 const COPY_INTERVAL: Duration = Duration::from_micros(200);
 
-/// The reader that is passed to `load`. It copies the store's files to capture what a crash during the load would leave. It does so on
-/// calls 1, 2, 4, 8 and so on of `read`, and near the end of the input.
+/// The reader that is passed to `load`. It copies the store's files to capture what a crash during the load
+/// would leave. It does so on calls 1, 2, 4, 8 and so on of `read`, and near the end of the input.
 struct CopyingReader<'a> {
     rest: &'a [u8],
     reads: u64,
@@ -48,8 +49,8 @@ fn notes(application: &mut impl Replicable) -> io::Result<Vec<Option<Vec<u8>>>> 
 }
 
 impl<A: Replicable> Subject<A> {
-    /// Simulates a crash. The store's files keep their current contents, and anything that the application writes while it is dropped is
-    /// discarded.
+    /// Simulates a crash. The store's files keep their current contents, and anything that the application
+    /// writes while it is dropped is discarded.
     fn kill(self) -> Home {
         let files = Files::copy(self.home.path());
         let home = self.close();
@@ -85,8 +86,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             subject.sync()?;
             self.restart(subject.kill(), Flaw::SyncNotDurable)
         })?;
-        // Also test the `sync` that follows a load. This is the only case in which `sync` must store the library's metadata (`Notes`)
-        // although no batch was applied.
+        // Also test the `sync` that follows a load. This is the only case in which `sync` must store the
+        // library's metadata (`Notes`) although no batch was applied.
         let bytes = self.subject_at(STRIDE)?.save()?;
         let subject = self.origin.empty()?;
         self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
@@ -95,8 +96,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             .map_err(|flaw| flaw.at("after a load, its `sync` and a crash"))
     }
 
-    /// Checks that a load leaves the library's metadata in the store (`Notes`) unchanged, and that a second load succeeds after a crash
-    /// during the first.
+    /// Checks that a load leaves the library's metadata in the store (`Notes`) unchanged, and that a second
+    /// load succeeds after a crash during the first.
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
         let subject = self.subject_at(STRIDE)?;
         let at = STRIDE;
@@ -108,8 +109,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         subject.sync()?;
         let mut home = subject.close();
 
-        // Call the application's `load` directly, because `Core` would overwrite the library's metadata in the store (`Notes`) after the
-        // load.
+        // Call the application's `load` directly, because `Core` would overwrite the library's metadata in
+        // the store (`Notes`) after the load.
         let mut from =
             CopyingReader { rest: &state, reads: 0, directory: home.path(), copies: Series::default() };
         let [before, after] = call(|| {
@@ -146,8 +147,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Checks that batches stay atomic in two cases: a stop without `sync`, and a panic in `Batch::run`, such as the one caused by a
-    /// command that cannot be decoded. Both are risky, because many stores flush their pending changes when they are dropped.
+    /// Checks that batches stay atomic in two cases: a stop without `sync`, and a panic in `Batch::run`, such
+    /// as the one caused by a command that cannot be decoded. Both are risky, because many stores flush their
+    /// pending changes when they are dropped.
     pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
             subject.sync()?;
@@ -186,9 +188,10 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Copies the store's files after each request and each batch. The test's code does not run between two consecutive commits of the
-    /// application, so a second thread also copies the files at intervals. That thread does not run on Windows, because a correct store
-    /// could then fail to replace a file that the thread has open.
+    /// Copies the store's files after each request and each batch. The test's code does not run between two
+    /// consecutive commits of the application, so a second thread also copies the files at intervals. That
+    /// thread does not run on Windows, because a correct store could then fail to replace a file that the
+    /// thread has open.
     fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
         let copies = Mutex::new(Series::default());
         let directory = subject.home.path();

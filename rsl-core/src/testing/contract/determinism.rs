@@ -18,8 +18,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         self.repeat("in a run at a later time (the machine's clock?)")
     }
 
-    /// Applies the recorded batches again, and compares the results. A difference in any state is reported first, because it would explain
-    /// different answers.
+    /// Applies the recorded batches again, and compares the results. A difference in any state is reported
+    /// first, because it would explain different answers.
     fn repeat(&self, when: &str) -> Result<(), Flaw> {
         let again = self.again(self.steps[0].time)?;
         let pairs = || (1..).zip(self.steps.iter().zip(&again.steps));
@@ -43,9 +43,10 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         state.or_else(answer).or_else(digest).map_or(Ok(()), |flaw| Err(flaw.at(when)))
     }
 
-    /// Records the batches again with shifted timestamps, so that the system clock reaches the application's first alarm time just after
-    /// the recording ends. An application that wrongly reads the system clock then gives different results when the batches are replayed.
-    /// Returns `None` if there is no alarm, or if the shift would move the time backwards.
+    /// Records the batches again with shifted timestamps, so that the system clock reaches the application's
+    /// first alarm time just after the recording ends. An application that wrongly reads the system clock
+    /// then gives different results when the batches are replayed. Returns `None` if there is no alarm, or if
+    /// the shift would move the time backwards.
     pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
         let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
         let mut lead = 2 * self.took;
@@ -61,13 +62,14 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
                 moved.later = second.system() + Duration::from_secs(1);
                 return Ok(Some(moved));
             }
-            // The computer was so busy that the application's alarm time passed before all batches were recorded. Try again with a later
-            // alarm.
+            // The computer was so busy that the application's alarm time passed before all batches were
+            // recorded. Try again with a later alarm.
             lead += 2 * moved.took;
         }
     }
 
-    /// Checks that neither `sync` nor `save` changes the state. This matters because the members call them at different log positions.
+    /// Checks that neither `sync` nor `save` changes the state. This matters because the members call them at
+    /// different log positions.
     pub(super) fn check_pauses(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotDeterministic, "a call of `sync` or `save`", |subject, _| {
             subject.sync()?;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The size of the largest store that is copied. The limit is needed because several copies are in memory at once.
+/// The size of the largest store that is copied. The limit is needed because several copies are in memory at
+/// once.
 const MOST_BYTES: u64 = 32 << 20;
 /// The maximum number of copies of a store's files that one `Series` keeps.
 const MOST_COPIES: usize = 12;
@@ -14,8 +15,8 @@ const MOST_COPIES: usize = 12;
 pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
-    /// Copies the files of `directory` into memory, or returns `None` if that fails. Another thread may be writing, so the copy counts as
-    /// consistent only if two reads of the files give the same bytes.
+    /// Copies the files of `directory` into memory, or returns `None` if that fails. Another thread may be
+    /// writing, so the copy counts as consistent only if two reads of the files give the same bytes.
     pub(super) fn copy(directory: &Path) -> Option<Files> {
         let first = Files::read(directory).ok()?;
         (Files::read(directory).ok()? == first).then_some(first)
@@ -41,7 +42,8 @@ impl Files {
         Ok(Files(files))
     }
 
-    /// Writes the copied files back into the store, which must be closed. The paths stay the same, because a store may have recorded them.
+    /// Writes the copied files back into the store, which must be closed. The paths stay the same, because a
+    /// store may have recorded them.
     pub(super) fn restore(&self) {
         let (directory, _) = self.0.first_key_value().expect("the directory precedes its files");
         fs::remove_dir_all(directory).expect("the files of a closed store can be removed");

@@ -1,9 +1,10 @@
 //! A file of recorded batches and their results, which another process or a later build has to reproduce.
 //!
-//! After `RSLHIST1`, each step has five fields: a log entry, a checkpoint of the state after it, the decree, the digest and the answers. A
-//! field is its length (8 bytes) and its content, and is empty if the step lacks it. The file ends with a checksum of all earlier bytes.
-//! The digest of a state helper such as `serde_state!` is followed by the version of the digest algorithm (4 bytes), unless that version
-//! is 0. After `RSLHIST2`, a step has a sixth field: the byte 1 and the text of the view, or nothing.
+//! After `RSLHIST1`, each step has five fields: a log entry, a checkpoint of the state after it, the decree,
+//! the digest and the answers. A field is its length (8 bytes) and its content, and is empty if the step
+//! lacks it. The file ends with a checksum of all earlier bytes. The digest of a state helper such as
+//! `serde_state!` is followed by the version of the digest algorithm (4 bytes), unless that version is 0.
+//! After `RSLHIST2`, a step has a sixth field: the byte 1 and the text of the view, or nothing.
 
 use std::io;
 
@@ -188,7 +189,8 @@ fn finish<A: Replicable>(
     Ok(bytes)
 }
 
-/// Replays a history file, which holds recorded batches and their results. The outer error means that `bytes` is not a valid history file.
+/// Replays a history file, which holds recorded batches and their results. The outer error means that `bytes`
+/// is not a valid history file.
 pub(in crate::testing) fn check_history<A: Replicable>(
     origin: &Origin<A>,
     bytes: &[u8],

@@ -1,4 +1,5 @@
-//! Checks that `load` restores the state that `save` or a snapshot has written, including the time of the application's next alarm.
+//! Checks that `load` restores the state that `save` or a snapshot has written, including the time of the
+//! application's next alarm.
 
 use std::fmt::Debug;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -44,8 +45,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Checks that `load` removes a store's previous contents. The check loads an older state over a newer state, so that there are rows to
-    /// remove even if no command deletes any.
+    /// Checks that `load` removes a store's previous contents. The check loads an older state over a newer
+    /// state, so that there are rows to remove even if no command deletes any.
     pub(super) fn check_load_into_used_store(&self) -> Result<(), Flaw> {
         self.restored(Flaw::LoadKeepsOldState, "a load of the state", |subject, at| {
             let bytes = subject.save()?;
@@ -56,8 +57,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
-        // On a busy computer, the batches may occasionally take longer than `patience`. So report that snapshots block batches only if the
-        // batches time out after every snapshot.
+        // On a busy computer, the batches may occasionally take longer than `patience`. So report that
+        // snapshots block batches only if the batches time out after every snapshot.
         let patience = Duration::from_secs(1) + 2 * self.took;
         let mut always_blocks = true;
         self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
@@ -67,8 +68,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             };
             let (applying, applied) = mpsc::channel::<()>();
             let (followed, written) = thread::scope(|scope| {
-                // Write the snapshot after the batches are applied. The timeout avoids a deadlock if the unwritten snapshot blocks the
-                // batches.
+                // Write the snapshot after the batches are applied. The timeout avoids a deadlock if the
+                // unwritten snapshot blocks the batches.
                 let writer = scope.spawn(move || (applied.recv_timeout(patience), write(snapshot)));
                 let followed =
                     self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::SnapshotBlocks);
@@ -87,8 +88,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Replays the recorded batches like [`disturbed`](Self::disturbed), and calls `restore` every few batches. Checks that `restore` loses
-    /// neither an applied batch nor the application's alarm.
+    /// Replays the recorded batches like [`disturbed`](Self::disturbed), and calls `restore` every few
+    /// batches. Checks that `restore` loses neither an applied batch nor the application's alarm.
     pub(super) fn restored(
         &self,
         flaw: fn(String) -> Flaw,
@@ -112,9 +113,10 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// After a load or a restart, the application no longer reports its alarm for the time `lost`. Checks that this is harmless, as it is
-    /// when the alarm belonged to a lease that has been renewed. The check fails only if the state stays unchanged until just before
-    /// `lost`, and then changes when the time passes `lost`.
+    /// After a load or a restart, the application no longer reports its alarm for the time `lost`. Checks
+    /// that this is harmless, as it is when the alarm belonged to a lease that has been renewed. The check
+    /// fails only if the state stays unchanged until just before `lost`, and then changes when the time
+    /// passes `lost`.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let step = &self.steps[at - 1];
         let restored = subject.core.alarm();

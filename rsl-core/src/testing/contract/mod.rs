@@ -1,7 +1,7 @@
 //! Checks the clauses of an application's contract, on copies of it that have no replica and no network.
 //!
-//! First, batches of commands are applied without faults, and the results are recorded. Each check then replays those batches with one kind
-//! of disturbance, so that any difference has only one possible cause.
+//! First, batches of commands are applied without faults, and the results are recorded. Each check then
+//! replays those batches with one kind of disturbance, so that any difference has only one possible cause.
 //!
 //! | file | job |
 //! |---|---|
@@ -30,7 +30,8 @@ pub(super) use recording::COMMANDS;
 use recording::Recording;
 pub(super) use subject::Origin;
 
-/// Returns the first rule of the contract that the application breaks. `commands` must hold [`COMMANDS`] commands.
+/// Returns the first rule of the contract that the application breaks. `commands` must hold [`COMMANDS`]
+/// commands.
 pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     origin: &Origin<A>,
     commands: &[A::Command],
@@ -41,8 +42,8 @@ pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     recording.repeat_at_once()?;
     let before_alarm = recording.just_before_alarm()?;
     let disturbed = disturb(&recording);
-    // An application that reads a clock or makes a rare random choice can fail any of the checks. So test for such nondeterminism before
-    // reporting another flaw, and replay more often if a check has failed.
+    // An application that reads a clock or makes a rare random choice can fail any of the checks. So test for
+    // such nondeterminism before reporting another flaw, and replay more often if a check has failed.
     let repeats = if disturbed.is_ok() { 1 } else { 4 };
     (0..repeats).try_for_each(|_| recording.repeat_later())?;
     before_alarm.iter().try_for_each(Recording::repeat_later)?;
@@ -59,8 +60,8 @@ fn encoded(commands: &[impl Codec]) -> Vec<Vec<u8>> {
     commands.iter().map(encode).collect()
 }
 
-/// Runs the checks that replay the recorded batches with a disturbance, such as a load or a crash. The order matters: each check relies on
-/// what the earlier checks have verified.
+/// Runs the checks that replay the recorded batches with a disturbance, such as a load or a crash. The order
+/// matters: each check relies on what the earlier checks have verified.
 fn disturb<A: Replicable, V: PartialEq + Debug>(recording: &Recording<'_, A, V>) -> Result<(), Flaw> {
     recording.check_pauses()?;
     recording.check_load()?;

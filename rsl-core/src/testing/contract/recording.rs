@@ -1,4 +1,5 @@
-//! Records the results of applying batches without any disturbance, and compares later repetitions with those results.
+//! Records the results of applying batches without any disturbance, and compares later repetitions with those
+//! results.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime};
@@ -13,8 +14,9 @@ use crate::testing::Flaw;
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Header, Vote, VoteContent};
 
-/// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first batch is long, because the
-/// test's `view` function, which first runs after that batch, may expect a non-empty state.
+/// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first
+/// batch is long, because the test's `view` function, which first runs after that batch, may expect a
+/// non-empty state.
 const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
 /// The total number of commands in all batches.
 pub(in crate::testing) const COMMANDS: usize = 72;
@@ -22,7 +24,8 @@ pub(in crate::testing) const COMMANDS: usize = 72;
 pub(super) const STRIDE: usize = 5;
 /// One second in microseconds, the unit of the log's timestamps.
 pub(super) const SECOND: u64 = 1_000_000;
-/// The farthest that a batch advances the time to reach an alarm. An alarm more than a month ahead may stand for "never".
+/// The farthest that a batch advances the time to reach an alarm. An alarm more than a month ahead may stand
+/// for "never".
 const FARTHEST: u64 = 31 * 86_400 * SECOND;
 
 pub(super) const OTHER_DIGEST: &str = "another digest, although the view shows the same";
@@ -38,27 +41,28 @@ pub(super) struct Step<V> {
 }
 
 impl<V> Step<V> {
-    /// Returns the application's alarm time after this batch, if that time is in the future and at most `FARTHEST` ahead.
+    /// Returns the application's alarm time after this batch, if that time is in the future and at most
+    /// `FARTHEST` ahead.
     pub(super) fn pending_alarm(&self) -> Option<Time> {
         self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= FARTHEST)
     }
 }
 
-/// The batches of commands, and the results of applying them without any faults. A position in the recording is the number of batches
-/// applied so far.
+/// The batches of commands, and the results of applying them without any faults. A position in the recording
+/// is the number of batches applied so far.
 pub(super) struct Recording<'a, A, V> {
     pub(super) origin: &'a Origin<A>,
     commands: &'a [Vec<u8>],
     pub(super) view: &'a dyn Fn(&A) -> V,
     pub(super) steps: Vec<Step<V>>,
     pub(super) took: Duration,
-    /// The wall-clock time one second after the recording ended. From then on, even a clock that counts only whole seconds shows a
-    /// different time than during the recording.
+    /// The wall-clock time one second after the recording ended. From then on, even a clock that counts only
+    /// whole seconds shows a different time than during the recording.
     pub(super) later: SystemTime,
 }
 
-/// Builds the log entry for a batch. Every second command gets a new client id, so that the library's metadata (`Notes`) has several
-/// entries for the store to keep.
+/// Builds the log entry for a batch. Every second command gets a new client id, so that the library's
+/// metadata (`Notes`) has several entries for the store to keep.
 pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
     let request = |(index, command): (u64, &Vec<u8>)| {
         let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
@@ -77,8 +81,8 @@ pub(super) fn vote_of(decree: Decree, requests: Vec<Bytes>) -> Vote {
     Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).expect("the commands fit a vote")
 }
 
-/// Describes the first answer that differs between `expected` and `found`. Skips answers whose encoding is not deterministic, such as a
-/// `HashSet`.
+/// Describes the first answer that differs between `expected` and `found`. Skips answers whose encoding is
+/// not deterministic, such as a `HashSet`.
 pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
     let varies = |bytes: &Vec<u8>| {
         let recode = || {
@@ -99,9 +103,9 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
 }
 
 impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
-    /// Applies the commands for the first time and records the results. The timestamps start at the current system time, and the gaps
-    /// between them grow from a millisecond to half a minute. An empty batch is applied at the application's alarm time, so that items
-    /// expire whatever their lifetime is.
+    /// Applies the commands for the first time and records the results. The timestamps start at the current
+    /// system time, and the gaps between them grow from a millisecond to half a minute. An empty batch is
+    /// applied at the application's alarm time, so that items expire whatever their lifetime is.
     pub(super) fn first(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -126,8 +130,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         })
     }
 
-    /// Applies the batches and records the results. `next_time` chooses each batch's time, given the steps recorded so far and whether the
-    /// batch is empty.
+    /// Applies the batches and records the results. `next_time` chooses each batch's time, given the steps
+    /// recorded so far and whether the batch is empty.
     fn record(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -156,13 +160,14 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(Recording { origin, commands, view, steps, took: begun.elapsed(), later })
     }
 
-    /// The number of batches that `subject` has applied, according to its decree. `None` if the decree is outside of this recording.
+    /// The number of batches that `subject` has applied, according to its decree. `None` if the decree is
+    /// outside of this recording.
     pub(super) fn position(&self, subject: &Subject<A>) -> Option<usize> {
         (0..=self.steps.len()).find(|at| self.origin.decree(*at) == subject.core.decree())
     }
 
-    /// Returns the position in the recording that is reached after `batches` more batches, starting from `at`. It is capped at the end of
-    /// the recording.
+    /// Returns the position in the recording that is reached after `batches` more batches, starting from
+    /// `at`. It is capped at the end of the recording.
     pub(super) fn after(&self, at: usize, batches: usize) -> usize {
         self.steps.len().min(at + batches)
     }
@@ -206,8 +211,9 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(subject)
     }
 
-    /// Applies the recorded batches again. Every few batches, `disturb` gets the application under test and the number of batches so far,
-    /// and returns the application to continue with. Any difference from the recording is reported as `flaw`, with `event` as its cause.
+    /// Applies the recorded batches again. Every few batches, `disturb` gets the application under test and
+    /// the number of batches so far, and returns the application to continue with. Any difference from the
+    /// recording is reported as `flaw`, with `event` as its cause.
     pub(super) fn disturbed(
         &self,
         flaw: fn(String) -> Flaw,
@@ -223,8 +229,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(())
     }
 
-    /// Checks that `subject` has applied at least `earliest` batches, and that its state matches the recording at that point. Then applies
-    /// the batches up to `to`.
+    /// Checks that `subject` has applied at least `earliest` batches, and that its state matches the
+    /// recording at that point. Then applies the batches up to `to`.
     pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
         let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
             let found = subject.core.decree();

@@ -14,8 +14,8 @@ use crate::testing::{Flaw, Open};
 use crate::threads::catch_panic;
 use crate::types::Decree;
 
-/// Calls the application on a thread of its own, as a replica does, because the application may block in ways that an async runtime
-/// forbids. A panic becomes an error.
+/// Calls the application on a thread of its own, as a replica does, because the application may block in ways
+/// that an async runtime forbids. A panic becomes an error.
 pub(super) fn call<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Result<T, String> {
     let joined = thread::scope(|scope| scope.spawn(|| caught(body)).join());
     joined.expect("the panic is caught")?.map_err(|error| error.to_string())
@@ -28,8 +28,8 @@ pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
     Ok(result.expect("the body has returned"))
 }
 
-/// A temporary directory for one store. The store is in a subdirectory, so that files which the application puts beside the store are also
-/// inside the temporary directory.
+/// A temporary directory for one store. The store is in a subdirectory, so that files which the application
+/// puts beside the store are also inside the temporary directory.
 pub(super) struct Home(TempDir);
 
 impl Home {
@@ -45,7 +45,8 @@ impl Home {
 /// A factory for instances of the application under test, which all start from the same state.
 pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) open: Open<A>,
-    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps its state in memory.
+    /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps
+    /// its state in memory.
     pub(in crate::testing) note: Option<ReadNote<A>>,
     /// The directory for the stores.
     pub(in crate::testing) parent: PathBuf,
@@ -123,8 +124,8 @@ impl<A: Replicable> Origin<A> {
         Ok(subject)
     }
 
-    /// Loads `bytes`, which hold the state after the given number of batches. If loading fails, `flaw` turns the error message into the
-    /// `Flaw` to return.
+    /// Loads `bytes`, which hold the state after the given number of batches. If loading fails, `flaw` turns
+    /// the error message into the `Flaw` to return.
     pub(super) fn load(
         &self,
         subject: &Subject<A>,

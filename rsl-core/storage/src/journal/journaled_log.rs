@@ -8,13 +8,14 @@ use crate::format::ReadAt;
 
 /// A log file on which every sync fails once one sync has failed.
 ///
-/// Both the replica and the journal sync this file, but the operating system reports lost writes to only one of them. The other would then
-/// assume that the log is durable, and discard the journal's copy of the entries [HARD-63].
+/// Both the replica and the journal sync this file, but the operating system reports lost writes to only one
+/// of them. The other would then assume that the log is durable, and discard the journal's copy of the
+/// entries [HARD-63].
 pub(crate) struct JournaledLog {
     /// `None` after [`close`](Self::close).
     file: Mutex<Option<Arc<dyn DiskFile>>>,
-    /// The error of the first failed sync. The mutex is held during each sync, so that no other sync can succeed before a failure is
-    /// recorded.
+    /// The error of the first failed sync. The mutex is held during each sync, so that no other sync can
+    /// succeed before a failure is recorded.
     failure: Mutex<Option<String>>,
 }
 

@@ -1,7 +1,8 @@
 //! The journal: many replicas of a process make their log records durable with one write and one sync.
 //!
-//! Every replica also writes its records to its own log, but does not wait for the disk there. After a power failure, the restarted replica
-//! takes the missing records from the journal. A journal file is reused when all logs with records in it are synced.
+//! Every replica also writes its records to its own log, but does not wait for the disk there. After a power
+//! failure, the restarted replica takes the missing records from the journal. A journal file is reused when
+//! all logs with records in it are synced.
 //!
 //! | file | job |
 //! |---|---|

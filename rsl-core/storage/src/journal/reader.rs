@@ -1,4 +1,5 @@
-//! Reads the files of a journal. Only the last block that each process wrote may be incomplete. Any other missing data counts as damage.
+//! Reads the files of a journal. Only the last block that each process wrote may be incomplete. Any other
+//! missing data counts as damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,25 +14,28 @@ use crate::{Disk, DiskFile, OpenMode};
 
 /// The suffix of journal files. The number before it only makes the name unique.
 pub(super) const SUFFIX: &str = ".journal";
-/// The name of an empty marker file. The marker exists while the renaming of a damaged journal's files is in progress.
+/// The name of an empty marker file. The marker exists while the renaming of a damaged journal's files is in
+/// progress.
 pub(super) const UNFINISHED: &str = "damaged";
-/// The length of the head of a block. The head shows that a block is present, and which journal file it belongs to.
+/// The length of the head of a block. The head shows that a block is present, and which journal file it
+/// belongs to.
 pub(super) const HEAD: usize = 16;
-/// How many times a journal is read before it counts as damaged. Tools and restarting replicas read a journal that is in use, and a
-/// concurrent switch of files can look like damage.
+/// How many times a journal is read before it counts as damaged. Tools and restarting replicas read a journal
+/// that is in use, and a concurrent switch of files can look like damage.
 const ATTEMPTS: usize = 3;
 
 /// Everything in a journal.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The journal files, grouped by the process that wrote them, oldest process first. The first group holds the unused files.
+    /// The journal files, grouped by the process that wrote them, oldest process first. The first group holds
+    /// the unused files.
     pub(super) processes: Vec<Process>,
     /// The number of the newest journal file, or 0 if there is none.
     pub(super) newest: u64,
     /// Whether this journal was ever found damaged, which is shown by files that a repair has renamed.
     pub(super) was_damaged: bool,
-    /// The journal entries of each replica that did not stop cleanly, in the order in which they were written. A key identifies one replica
-    /// from its start to its stop.
+    /// The journal entries of each replica that did not stop cleanly, in the order in which they were
+    /// written. A key identifies one replica from its start to its stop.
     pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
 }
 
@@ -39,8 +43,8 @@ pub(super) struct Contents {
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) files: Vec<PathBuf>,
-    /// The keys of all journal records in these files. A key identifies one replica from its start to its stop. The next field, `ended`,
-    /// holds the keys whose records are marked as no longer needed.
+    /// The keys of all journal records in these files. A key identifies one replica from its start to its
+    /// stop. The next field, `ended`, holds the keys whose records are marked as no longer needed.
     pub(super) runs: BTreeSet<JournalKey>,
     pub(super) ended: BTreeSet<JournalKey>,
 }
@@ -86,8 +90,9 @@ impl Contents {
         };
         let mut process = Process::default();
         for (path, file) in unused {
-            // This file has no valid first block, so it looks as if it were new or erased for reuse. But the last journal file that a
-            // process wrote is never reused. If a later block shows that this is such a last file, the first block is damaged.
+            // This file has no valid first block, so it looks as if it were new or erased for reuse. But the
+            // last journal file that a process wrote is never reused. If a later block shows that this is
+            // such a last file, the first block is damaged.
             if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
@@ -113,12 +118,12 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Returns whether this is the journal that `mark` refers to. The journal ids must match, and the journal must have reached the file
-    /// number in `mark`.
+    /// Returns whether this is the journal that `mark` refers to. The journal ids must match, and the journal
+    /// must have reached the file number in `mark`.
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
-        // An id of 0 means that the journal was created without an id. Such a journal stays empty until its first record, so it may have no
-        // file number to compare. Accept it unless it was damaged.
+        // An id of 0 means that the journal was created without an id. Such a journal stays empty until its
+        // first record, so it may have no file number to compare. Accept it unless it was damaged.
         if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
@@ -157,8 +162,8 @@ impl UsedFile {
                 }
             }
         }
-        // An incomplete block is damage only if another block follows it. Read the incomplete block again first, because a concurrent
-        // writer may just have finished it.
+        // An incomplete block is damage only if another block follows it. Read the incomplete block again
+        // first, because a concurrent writer may just have finished it.
         if has_block_after(file, read.end, is_own)? && block_at(file, read.end, is_own)?.is_none() {
             return Err(damaged(&read.path, read.end));
         }
@@ -166,7 +171,8 @@ impl UsedFile {
     }
 }
 
-/// Detects missing and truncated journal files, using the `FileNote`s in which each file records its size and its neighbors.
+/// Detects missing and truncated journal files, using the `FileNote`s in which each file records its size and
+/// its neighbors.
 fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
     let notes: BTreeSet<&FileNote> = files.values().flat_map(|file| &file.notes).collect();
     for (own, file) in files {
@@ -200,7 +206,8 @@ struct Block {
     entries: Vec<JournalEntry>,
 }
 
-/// Returns the block at `offset`, if it is complete and `wanted` accepts the journal file number stored in it.
+/// Returns the block at `offset`, if it is complete and `wanted` accepts the journal file number stored in
+/// it.
 fn block_at(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Block>> {
     let mut head = [0; HEAD];
     let count = file.read_at(offset, &mut head)?;

@@ -19,7 +19,8 @@ use crate::types::{Ballot, Decree};
 /// The maximum size of `journal.dat`.
 const MAX_MARK: usize = 64 * 1024;
 
-/// The journal files that earlier processes have left. They hold the records of replicas that did not stop cleanly.
+/// The journal files that earlier processes have left. They hold the records of replicas that did not stop
+/// cleanly.
 #[derive(Debug)]
 pub struct EarlierRuns {
     directory: PathBuf,
@@ -28,14 +29,16 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    /// Takes over the journal files that earlier processes have left, and deletes those that no replica needs for its recovery.
+    /// Takes over the journal files that earlier processes have left, and deletes those that no replica needs
+    /// for its recovery.
     pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
         let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
         earlier.delete_unneeded(disk)?;
         Ok(earlier)
     }
 
-    /// Marks the journal records with this key as recovered: they have all been written to the logs of their data directory.
+    /// Marks the journal records with this key as recovered: they have all been written to the logs of their
+    /// data directory.
     fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
         self.contents.runs.remove(&key);
         self.recovered.push(key);
@@ -43,13 +46,15 @@ impl EarlierRuns {
     }
 
     /// Returns the keys whose records were recovered since the last call. The caller must pass each key to
-    /// [`leave`](super::Journal::leave), because the current journal files may also contain records with that key.
+    /// [`leave`](super::Journal::leave), because the current journal files may also contain records with that
+    /// key.
     pub fn take_recovered(&mut self) -> Vec<JournalKey> {
         std::mem::take(&mut self.recovered)
     }
 
-    /// Deletes the journal files of each earlier process whose records have all been recovered. If a replica's directory was replaced, its
-    /// records may never be recovered, and their files are then kept forever.
+    /// Deletes the journal files of each earlier process whose records have all been recovered. If a
+    /// replica's directory was replaced, its records may never be recovered, and their files are then kept
+    /// forever.
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let Contents { processes, runs, .. } = &mut self.contents;
         let is_needed = |process: &Process| process.runs.iter().any(|key| runs.contains_key(key));
@@ -59,23 +64,24 @@ impl EarlierRuns {
             .flat_map(|process| process.runs.iter().copied())
             .collect();
         for process in processes.iter_mut().rev().filter(|process| !is_needed(process)) {
-            // Delete the newest file first, and sync each deletion. Otherwise a crash could leave a file without its predecessor, which
-            // would look like damage.
+            // Delete the newest file first, and sync each deletion. Otherwise a crash could leave a file
+            // without its predecessor, which would look like damage.
             while let Some(path) = process.files.last() {
                 disk.remove(path)?;
                 process.files.pop();
                 disk.sync_dir(&self.directory)?;
             }
-            // The deleted files held the markers that declared these journal keys obsolete, but the remaining files still hold records with
-            // these keys. Queue the keys, so that the journal writes the markers again.
+            // The deleted files held the markers that declared these journal keys obsolete, but the remaining
+            // files still hold records with these keys. Queue the keys, so that the journal writes the
+            // markers again.
             self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
     }
 }
 
-/// Returns the path of `journal` relative to `directory`, so that the two directories can be moved together. The arguments must both be
-/// absolute, or both be relative to the same directory.
+/// Returns the path of `journal` relative to `directory`, so that the two directories can be moved together.
+/// The arguments must both be absolute, or both be relative to the same directory.
 #[must_use]
 pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
     let from: Vec<_> = directory.components().collect();
@@ -123,8 +129,8 @@ pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option
     }
 }
 
-/// Returns whether the directory's journal or its `journal.dat` is damaged. A journal that is missing entirely does not count as damaged,
-/// because its disk may just not be mounted.
+/// Returns whether the directory's journal or its `journal.dat` is damaged. A journal that is missing
+/// entirely does not count as damaged, because its disk may just not be mounted.
 pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     let lacks_files = || {
         let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
@@ -187,7 +193,8 @@ fn open_log(
     }
 }
 
-/// The number of writes that the journal contains and the logs of `directory` do not. The replica replays these writes at its next start.
+/// The number of writes that the journal contains and the logs of `directory` do not. The replica replays
+/// these writes at its next start.
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails.
@@ -202,8 +209,8 @@ pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize>
     Ok(missing)
 }
 
-/// Copies the records that exist only in the journal to the logs of `directory`. Afterwards the directory needs no journal. A replica does
-/// this at every start; a tool must hold the lock of the directory.
+/// Copies the records that exist only in the journal to the logs of `directory`. Afterwards the directory
+/// needs no journal. A replica does this at every start; a tool must hold the lock of the directory.
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails. The records stay in the journal.
@@ -211,7 +218,8 @@ pub fn recover_from_journal(disk: &dyn Disk, directory: &Path) -> io::Result<()>
     recover(disk, directory, None)
 }
 
-/// Like [`recover_from_journal`]. `earlier` holds the journal's contents, if the caller has already read them.
+/// Like [`recover_from_journal`]. `earlier` holds the journal's contents, if the caller has already read
+/// them.
 pub(crate) fn recover(
     disk: &dyn Disk,
     directory: &Path,
@@ -230,16 +238,18 @@ pub(crate) fn recover(
     earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
 }
 
-/// Rewrites journal entries to `log`, stopping at a gap or a conflicting record. Returns the entries that were not written.
+/// Rewrites journal entries to `log`, stopping at a gap or a conflicting record. Returns the entries that
+/// were not written.
 ///
-/// Any bytes after the entries are kept. Such bytes come from an interrupted write, or from another program that appended to the log. The
-/// replica handles them at startup as usual.
+/// Any bytes after the entries are kept. Such bytes come from an interrupted write, or from another program
+/// that appended to the log. The replica handles them at startup as usual.
 fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
     let Some(first) = entries.first() else { return Ok(&[]) };
     let mut rest = entries;
     while let [entry, later @ ..] = rest {
         if log.size()? < entry.offset || (!is_in_log(log, entry)? && has_other_record(log, entry)?) {
-            // The log has lost what the entry follows. Or the directory was used without its journal, and has another continuation.
+            // The log has lost what the entry follows. Or the directory was used without its journal, and has
+            // another continuation.
             break;
         }
         log.write_at(entry.offset, &entry.bytes)?;
@@ -248,8 +258,9 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     log.rewrite(first.offset).map(|()| rest)
 }
 
-/// Durably records a data loss if any journal entries could not be written back to the logs. Those entries may have been acknowledged, and
-/// the journal is about to drop them. The loss stays recorded even if the logs or the progress file change later [HARD-398].
+/// Durably records a data loss if any journal entries could not be written back to the logs. Those entries
+/// may have been acknowledged, and the journal is about to drop them. The loss stays recorded even if the
+/// logs or the progress file change later [HARD-398].
 fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
@@ -258,8 +269,8 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     for entry in skipped {
         LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
             if let Record::Vote(vote) = record {
-                // A linked entry (protocol version 7) may never be committed. So record the decree that the entry reports as committed,
-                // instead of the entry's own decree.
+                // A linked entry (protocol version 7) may never be committed. So record the decree that the
+                // entry reports as committed, instead of the entry's own decree.
                 progress.chosen =
                     progress.chosen.max(if vote.is_linked() { vote.chosen_before() } else { vote.decree() });
                 progress.configuration = progress.configuration.max(vote.header().configuration);
@@ -270,12 +281,14 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     disk.sync_dir(directory)?;
     let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(progress.configuration)) };
     let promise = match read_promise(disk, directory) {
-        // A damaged promise file needs no update: at startup, the replica will either fail or assume that it has lost data.
+        // A damaged promise file needs no update: at startup, the replica will either fail or assume that it
+        // has lost data.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
         known => known?.merge(lost),
     };
     guard::raise(disk, directory)?;
-    // Create the temporary file next to the promise file, because the `Temp` directory may not exist when a tool runs this code.
+    // Create the temporary file next to the promise file, because the `Temp` directory may not exist when a
+    // tool runs this code.
     let new = directory.join(format!("{PROMISE_FILE}.tmp"));
     let file = disk.open(&new, OpenMode::Write).or_else(|_| disk.open(&new, OpenMode::Create))?;
     file.set_len(0).and_then(|()| file.write_at(0, &promise.encode())).and_then(|()| file.sync())?;
@@ -290,8 +303,8 @@ fn is_in_log(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     Ok(entry.bytes == present[..count])
 }
 
-/// Compares the log records in a journal entry with the log at the same offsets. Returns whether the log holds a different complete record
-/// in place of any of them.
+/// Compares the log records in a journal entry with the log at the same offsets. Returns whether the log
+/// holds a different complete record in place of any of them.
 fn has_other_record(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     let mut expected = LogScanner::new(&entry.bytes[..])?;
     let mut present = LogScanner::within(log, entry.offset, log.size()?);

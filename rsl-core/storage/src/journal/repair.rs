@@ -1,8 +1,10 @@
-//! Repairs damage in a journal or in `journal.dat`, in two steps. Step one renames the journal's files, so that they are no longer read.
-//! Step two runs for each member that used the journal, and records that the member must catch up before it votes.
+//! Repairs damage in a journal or in `journal.dat`, in two steps. Step one renames the journal's files, so
+//! that they are no longer read. Step two runs for each member that used the journal, and records that the
+//! member must catch up before it votes.
 //!
-//! The steps are separate calls, because the replicas that share a journal start at different times. A member's directory cannot be opened
-//! until step two has run for that member. The renamed files distinguish a damaged journal from a missing one.
+//! The steps are separate calls, because the replicas that share a journal start at different times. A
+//! member's directory cannot be opened until step two has run for that member. The renamed files distinguish
+//! a damaged journal from a missing one.
 
 use std::io;
 use std::path::Path;
@@ -17,9 +19,9 @@ use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
 use crate::history::History;
 use crate::types::MemberSet;
 
-/// If any file of a journal is damaged, renames all its files so that they are no longer read. Returns a description of the damage. The
-/// caller must then open the journal [with a new id](super::Journal::open_with_id), so that the members that used the old journal notice
-/// the loss.
+/// If any file of a journal is damaged, renames all its files so that they are no longer read. Returns a
+/// description of the damage. The caller must then open the journal [with a new
+/// id](super::Journal::open_with_id), so that the members that used the old journal notice the loss.
 ///
 /// # Errors
 /// When another process uses the journal, or the disk fails.
@@ -34,8 +36,8 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error.into()),
     };
-    // Mark the repair as unfinished first. Otherwise, if the repair is interrupted, the files that are not yet renamed could look like an
-    // intact journal.
+    // Mark the repair as unfinished first. Otherwise, if the repair is interrupted, the files that are not
+    // yet renamed could look like an intact journal.
     match disk.open(&journal.join(UNFINISHED), OpenMode::Create) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
         Ok(_) | Err(_) => disk.sync_dir(journal)?,
@@ -52,11 +54,12 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     Ok(Some(damage))
 }
 
-/// Detaches a data directory from its journal if the journal or `journal.dat` is damaged, so that the replica can start. Records a possible
-/// data loss, and then renames `journal.dat` so that it is no longer read. Returns whether the directory was detached.
+/// Detaches a data directory from its journal if the journal or `journal.dat` is damaged, so that the replica
+/// can start. Records a possible data loss, and then renames `journal.dat` so that it is no longer read.
+/// Returns whether the directory was detached.
 ///
-/// Does nothing if the journal is missing, or if the set has no other member to catch up from. `given` is the member list that the caller
-/// supplies at startup.
+/// Does nothing if the journal is missing, or if the set has no other member to catch up from. `given` is the
+/// member list that the caller supplies at startup.
 ///
 /// # Errors
 /// When another replica uses the directory, or the disk fails.
@@ -70,24 +73,26 @@ pub fn give_up_damaged_journal(
     if !is_damaged(&**disk, path).map_err(failed)? {
         return Ok(false);
     }
-    // Ignore an error, because the logs may be unreadable without the writes that were lost with the journal. The replica repairs such logs
-    // at startup, or refuses to start if it is the only member.
+    // Ignore an error, because the logs may be unreadable without the writes that were lost with the journal.
+    // The replica repairs such logs at startup, or refuses to start if it is the only member.
     let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
     let members =
         found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
     if members.is_some_and(|set| set.nodes.len() == 1) {
         return Ok(false);
     }
-    // An earlier repair may have recorded which log entry was this member's newest. Clear that information, because the journal may have
-    // held newer entries.
+    // An earlier repair may have recorded which log entry was this member's newest. Clear that information,
+    // because the journal may have held newer entries.
     let mut progress = directory.progress().map_err(failed)?.without_newest();
-    // Record a configuration number of at least 1, to show that the set is not new. There may be no other evidence of that, because the
-    // set's first log entries may have been only in the lost journal [HARD-395].
+    // Record a configuration number of at least 1, to show that the set is not new. There may be no other
+    // evidence of that, because the set's first log entries may have been only in the lost
+    // journal [HARD-395].
     let number = found.map_or(0, |found| found.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
     match directory.keep_return_mark(Some(Promise::all_lost(number))) {
-        // A damaged promise file can stay, because it also makes a starting replica assume that it has lost data.
+        // A damaged promise file can stay, because it also makes a starting replica assume that it has lost
+        // data.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
         marked => marked.map_err(failed)?,
     }

@@ -1,4 +1,5 @@
-//! Writes the journal. Each commit appends one block, and the writer switches to another file when the current file is full.
+//! Writes the journal. Each commit appends one block, and the writer switches to another file when the
+//! current file is full.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,11 +32,11 @@ pub struct Journal {
     block: JournalBlock,
     logs: JournaledLogs,
     next_name: u64,
-    /// The number for the next journal file. A number is never reused, even after a failed `switch`, which may already have written the
-    /// number to a file.
+    /// The number for the next journal file. A number is never reused, even after a failed `switch`, which
+    /// may already have written the number to a file.
     next_number: u64,
-    /// Whether a commit of the journal has failed. The block of that commit may be missing from the file, so no further block may be
-    /// written.
+    /// Whether a commit of the journal has failed. The block of that commit may be missing from the file, so
+    /// no further block may be written.
     has_failed: bool,
     _lock: Box<dyn DirLock>,
 }
@@ -90,8 +91,8 @@ impl FullJournal {
 }
 
 impl Journal {
-    /// Opens the journal in `directory`. The directory is created if it is missing, but its parent must exist. Each new file has `size`
-    /// bytes.
+    /// Opens the journal in `directory`. The directory is created if it is missing, but its parent must
+    /// exist. Each new file has `size` bytes.
     ///
     /// # Errors
     /// When another process uses the directory, the disk fails, or the journal is damaged or lacks a file.
@@ -103,8 +104,8 @@ impl Journal {
         Journal::open_with_id(disk, directory, size, 1)
     }
 
-    /// Like [`open`](Self::open). A new journal gets `id`. With a random id, a replica can detect that its journal was deleted and created
-    /// again.
+    /// Like [`open`](Self::open). A new journal gets `id`. With a random id, a replica can detect that its
+    /// journal was deleted and created again.
     ///
     /// # Errors
     /// Like [`open`](Self::open).
@@ -133,7 +134,8 @@ impl Journal {
         let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
         let file = create(&*disk, directory, name, size)?;
         let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;
-        // Delete old files only after the new file exists, so that the journal's id and newest file number are always on disk.
+        // Delete old files only after the new file exists, so that the journal's id and newest file number
+        // are always on disk.
         let earlier = EarlierRuns::new(&*disk, directory, contents)?;
         let journal = Journal {
             file,
@@ -152,8 +154,8 @@ impl Journal {
         Ok((journal, earlier))
     }
 
-    /// The contents of `journal.dat` for a replica that begins to use this journal. That file must be durable in `directory` before the
-    /// replica's first record is durable in the journal.
+    /// The contents of `journal.dat` for a replica that begins to use this journal. That file must be durable
+    /// in `directory` before the replica's first record is durable in the journal.
     #[must_use]
     pub fn mark(&self, key: JournalKey, directory: &Path) -> JournalMark {
         JournalMark { key, since: self.number, journal: journal_path_from(directory, &self.directory) }
@@ -172,7 +174,8 @@ impl Journal {
         self.block.add(key, log, offset, bytes);
     }
 
-    /// Marks the journal records with this key as no longer needed, because the replica that wrote them has synced its logs.
+    /// Marks the journal records with this key as no longer needed, because the replica that wrote them has
+    /// synced its logs.
     pub fn leave(&mut self, key: JournalKey) {
         self.logs.retain(|(of, _), _| *of != key);
         self.block.add(key, Decree(u64::MAX), 0, &[]);
@@ -208,13 +211,15 @@ impl Journal {
         self.size += self.size;
     }
 
-    /// Returns whether the current file has reached its size limit. The limit is soft: a full file still accepts a block.
+    /// Returns whether the current file has reached its size limit. The limit is soft: a full file still
+    /// accepts a block.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.end >= self.size
     }
 
-    /// Switches to the next journal file, and returns the previous file. Reuses `spare` if it is given, and creates a file otherwise.
+    /// Switches to the next journal file, and returns the previous file. Reuses `spare` if it is given, and
+    /// creates a file otherwise.
     ///
     /// # Errors
     /// When the disk fails. Then the journal keeps its current file.
@@ -225,8 +230,8 @@ impl Journal {
         self.commit()?;
         let next = match spare {
             Some(SpareJournal { file, .. }) => {
-                // Erase the header of the old first block before reusing the file. Otherwise a torn write could leave the old header in
-                // front of new data, and the file would look damaged.
+                // Erase the header of the old first block before reusing the file. Otherwise a torn write
+                // could leave the old header in front of new data, and the file would look damaged.
                 file.write_at(0, &[0; HEAD])?;
                 file.sync()?;
                 file
@@ -241,8 +246,8 @@ impl Journal {
         let follows = FileNote::Follows { number: self.number, end: self.end };
         let end = write_notes(&*next, number, 0, &[FileNote::Size(next.size()?), follows])?;
         if let Err(error) = write_notes(&*self.file, self.number, self.end, &[FileNote::Continued]) {
-            // A warning is enough, because the `Continued` marker holds no log entry. Its only purpose is to let a reader detect a missing
-            // next file.
+            // A warning is enough, because the `Continued` marker holds no log entry. Its only purpose is to
+            // let a reader detect a missing next file.
             tracing::warn!(%error, "cannot mark a journal file as full");
         }
         self.end = end;
@@ -254,7 +259,8 @@ impl Journal {
     }
 }
 
-/// Writes a block of `FileNote`s at `offset` of the journal file `number`, and syncs it. Returns the offset after the block.
+/// Writes a block of `FileNote`s at `offset` of the journal file `number`, and syncs it. Returns the offset
+/// after the block.
 fn write_notes(file: &dyn DiskFile, number: u64, offset: u64, notes: &[FileNote]) -> io::Result<u64> {
     let mut block = JournalBlock::default();
     for note in notes {
@@ -271,7 +277,8 @@ fn create(disk: &dyn Disk, directory: &Path, name: u64, size: u64) -> io::Result
     let path = directory.join(format!("{name}{SUFFIX}"));
     let file = disk.open(&path, OpenMode::Create)?;
     if let Err(error) = write_zeroes(&*file, 0, size).and_then(|()| file.sync()) {
-        // Remove the incomplete file, so that repeated attempts do not fill the disk. If the removal fails, the file only wastes space.
+        // Remove the incomplete file, so that repeated attempts do not fill the disk. If the removal fails,
+        // the file only wastes space.
         drop(file);
         let _ = disk.try_remove(&path);
         return Err(error);

@@ -15,12 +15,14 @@ pub trait PowerFailure {
     /// Returns how many of a file's unsynced bytes survive. The bytes that were written first are kept.
     fn kept_bytes(&mut self, path: &Path, unsynced: usize) -> usize;
 
-    /// Applies the surviving part of an unsynced overwrite at offset `at` of `file`. Any subset of its pages may survive. `prefix` is the
-    /// number of bytes of this write that [`kept_bytes`](Self::kept_bytes) chose to keep.
+    /// Applies the surviving part of an unsynced overwrite at offset `at` of `file`. Any subset of its pages
+    /// may survive. `prefix` is the number of bytes of this write that [`kept_bytes`](Self::kept_bytes) chose
+    /// to keep.
     fn overwrite(&mut self, path: &Path, file: &mut [u8], at: usize, bytes: &[u8], prefix: usize);
 }
 
-/// A power failure that loses all unsynced directory changes. The function `F` chooses how many unsynced bytes of each file survive.
+/// A power failure that loses all unsynced directory changes. The function `F` chooses how many unsynced
+/// bytes of each file survive.
 struct Prefixes<F>(F);
 
 impl<F: FnMut(&Path, usize) -> usize> PowerFailure for Prefixes<F> {
@@ -68,8 +70,9 @@ impl State {
 }
 
 impl MemDisk {
-    /// Returns a copy of the disk as it would be after a power failure. `keep` receives each file's number of unsynced bytes, and returns
-    /// how many survive. Unsynced directory changes are lost, and all locks are released.
+    /// Returns a copy of the disk as it would be after a power failure. `keep` receives each file's number of
+    /// unsynced bytes, and returns how many survive. Unsynced directory changes are lost, and all locks are
+    /// released.
     #[must_use]
     pub fn after_power_failure(&self, keep: impl FnMut(&Path, usize) -> usize) -> MemDisk {
         let copy = self.fork();
@@ -100,7 +103,8 @@ impl MemDisk {
         self.state().now = now;
     }
 
-    /// Sets whether the simulated disk is full. While it is full, a write that extends a file stores half of its bytes and then fails.
+    /// Sets whether the simulated disk is full. While it is full, a write that extends a file stores half of
+    /// its bytes and then fails.
     pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
@@ -110,7 +114,8 @@ impl MemDisk {
         self.state().broken = broken;
     }
 
-    /// Schedules a power failure: `calls` more changes succeed, and the power goes off during the next change.
+    /// Schedules a power failure: `calls` more changes succeed, and the power goes off during the next
+    /// change.
     pub fn arm(&self, calls: u64) {
         self.state().power = Some(calls);
     }
@@ -120,7 +125,8 @@ impl MemDisk {
         self.state().power = None;
     }
 
-    /// Whether the simulated power failure has happened. If so, all calls fail until the simulated process has ended.
+    /// Whether the simulated power failure has happened. If so, all calls fail until the simulated process
+    /// has ended.
     #[must_use]
     pub fn is_off(&self) -> bool {
         self.state().off
@@ -139,7 +145,8 @@ impl MemDisk {
         }
     }
 
-    /// Simulates the end of the process that used the disk: its handles become invalid, and its locks are released.
+    /// Simulates the end of the process that used the disk: its handles become invalid, and its locks are
+    /// released.
     pub fn end_process(&self) {
         let mut state = self.state();
         state.epoch += 1;

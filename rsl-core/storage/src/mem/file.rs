@@ -176,8 +176,8 @@ impl DiskFile for MemFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.writing()?;
         let synced = state.sync();
-        // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike after a failed sync, a later
-        // sync can still make them durable.
+        // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike
+        // after a failed sync, a later sync can still make them durable.
         state.reachable()?;
         let content = &mut state.files[self.id];
         if synced.is_err() {

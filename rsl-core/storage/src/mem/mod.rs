@@ -1,7 +1,9 @@
-//! The file system in memory, for tests and the simulator. It loses what was not synced, tears writes, and fails on demand.
+//! The file system in memory, for tests and the simulator. It loses what was not synced, tears writes, and
+//! fails on demand.
 //!
-//! It simulates the failures that [`Disk`] allows. A process crash loses no data, but unsynced data stays unsynced. After a failed sync,
-//! the unsynced data stays readable until the next power failure, but later syncs do not make it durable.
+//! It simulates the failures that [`Disk`] allows. A process crash loses no data, but unsynced data stays
+//! unsynced. After a failed sync, the unsynced data stays readable until the next power failure, but later
+//! syncs do not make it durable.
 
 mod deleted;
 mod faults;
@@ -35,16 +37,19 @@ pub struct State {
     pub durable_names: BTreeMap<PathBuf, usize>,
     /// The contents of all files. Entries are never removed, so that open handles stay usable.
     pub files: Vec<Content>,
-    /// The unsynced name changes in each directory. Each change has a sequence number that orders it across all directories.
+    /// The unsynced name changes in each directory. Each change has a sequence number that orders it across
+    /// all directories.
     renames: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
     rename_count: u64,
     /// The unsynced renames of directories, each with the old and the new path.
     moves: Vec<(PathBuf, PathBuf)>,
     locked: BTreeSet<PathBuf>,
-    /// The modification time that a file gets when it is written. `modified` holds the times that a test has set for individual files.
+    /// The modification time that a file gets when it is written. `modified` holds the times that a test has
+    /// set for individual files.
     now: Duration,
     modified: BTreeMap<PathBuf, Duration>,
-    /// A counter that rises whenever the simulated process ends. Handles and locks from an earlier epoch are invalid.
+    /// A counter that rises whenever the simulated process ends. Handles and locks from an earlier epoch are
+    /// invalid.
     epoch: u64,
     changes: u64,
     /// How many more changes to the disk will succeed. All later changes fail.
@@ -151,7 +156,8 @@ impl MemDisk {
         state.names.insert(path.to_owned(), id);
         state.durable_names.insert(path.to_owned(), id);
         if path.parent().is_some_and(|parent| state.renames.contains_key(parent)) {
-            // Queue this change too, so that the next directory sync does not override it with an older, unsynced change of the same name.
+            // Queue this change too, so that the next directory sync does not override it with an older,
+            // unsynced change of the same name.
             state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
         }
     }

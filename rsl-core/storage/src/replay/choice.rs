@@ -1,5 +1,6 @@
-//! Selects the checkpoint for a restart: the newest one that is intact and that the application can load. Without a
-//! checkpoint the restart needs all logs from the start, or other members that can supply the rest [STOR-62].
+//! Selects the checkpoint for a restart: the newest one that is intact and that the application can load.
+//! Without a checkpoint the restart needs all logs from the start, or other members that can supply the
+//! rest [STOR-62].
 
 use super::{Help, Loaded, Replay};
 use crate::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
@@ -17,7 +18,8 @@ impl Replay<'_> {
         let limit = self.limit;
         // Set once a read has failed, because the application may then hold a partly loaded checkpoint.
         let mut holds_damage = false;
-        // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and usable at the next start.
+        // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and
+        // usable at the next start.
         let mut may_be_sound = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
             self.require_logs_after(decree)
@@ -30,7 +32,8 @@ impl Replay<'_> {
                     continue;
                 }
             };
-            // An empty checkpoint of decree 0 stands for the initial state, even if its header has `state_saved` set.
+            // An empty checkpoint of decree 0 stands for the initial state, even if its header has
+            // `state_saved` set.
             let header = reader.header();
             let with_state = header.state_saved && !(decree == Decree::ZERO && reader.is_empty());
             let promised = header.promised;
@@ -42,7 +45,8 @@ impl Replay<'_> {
             if target.has_failed() {
                 return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
             }
-            // The application may have ignored a read error. In that case the state that it loaded must not be used [STOR-46].
+            // The application may have ignored a read error. In that case the state that it loaded must not
+            // be used [STOR-46].
             if !loaded || reader.has_failed() {
                 holds_damage |= reader.has_failed();
                 let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
@@ -71,8 +75,9 @@ impl Replay<'_> {
 
     /// Asks the application to load its initial state, and returns whether startup may continue.
     ///
-    /// If `is_tolerated` is true, a refusal is ignored, as in the legacy library: existing services always return false here, although they
-    /// are in their initial state. Set `is_tolerated` to false if the application is known to hold a wrong state [DEC-5] [HARD-573].
+    /// If `is_tolerated` is true, a refusal is ignored, as in the legacy library: existing services always
+    /// return false here, although they are in their initial state. Set `is_tolerated` to false if the
+    /// application is known to hold a wrong state [DEC-5] [HARD-573].
     fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
         let loaded = target.load(None);
         if !loaded && is_tolerated {
@@ -93,9 +98,10 @@ impl Replay<'_> {
         self.notes.push(Note::CheckpointSkipped { decree, reason, clause });
     }
 
-    /// Checks that the logs contain the whole history, because there is no usable checkpoint [STOR-61]. If a damaged checkpoint covers the
-    /// missing part, the replica starts with an older state and learns the rest from other members [HARD-374]. If there is no log at all,
-    /// the start fails: a replica that started with an empty log would forget the votes that it had accepted [HARD-69].
+    /// Checks that the logs contain the whole history, because there is no usable checkpoint [STOR-61]. If a
+    /// damaged checkpoint covers the missing part, the replica starts with an older state and learns the rest
+    /// from other members [HARD-374]. If there is no log at all, the start fails: a replica that started with
+    /// an empty log would forget the votes that it had accepted [HARD-69].
     fn require_history(&self, may_be_sound: bool) -> Result<(), RestoreError> {
         let oldest = self.listing.logs.first().copied();
         let Some((decree, _)) = &self.damaged else {
@@ -125,14 +131,16 @@ impl Replay<'_> {
         }
     }
 
-    /// Returns the startup error if the application has refused an intact checkpoint for which `is_needed` is true.
+    /// Returns the startup error if the application has refused an intact checkpoint for which `is_needed` is
+    /// true.
     pub(super) fn refusal(&self, is_needed: impl Fn(Decree) -> bool, is_copy: bool) -> Option<RestoreError> {
         let (decree, why) = self.refused.iter().find(|(decree, _)| is_needed(*decree))?;
         let path = self.path.join(FileName::Checkpoint(*decree).to_string());
         Some(RestoreError::new(path, RestoreReason::Refused { why: why.clone(), is_copy }))
     }
 
-    /// Builds the error to report when the newest checkpoint is unusable and the replica cannot start without it.
+    /// Builds the error to report when the newest checkpoint is unusable and the replica cannot start without
+    /// it.
     pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
         if let Some(error) = self.refusal(|_| true, false) {
             return error;
@@ -143,8 +151,8 @@ impl Replay<'_> {
         RestoreError::new(path, RestoreReason::Irreplaceable { error, without, directory })
     }
 
-    /// Opens the checkpoint of `decree`. Fails if its header is inconsistent with the file itself or with the headers of the other
-    /// checkpoints.
+    /// Opens the checkpoint of `decree`. Fails if its header is inconsistent with the file itself or with the
+    /// headers of the other checkpoints.
     fn open_checkpoint(&self, decree: Decree) -> Result<CheckpointReader, CheckpointError> {
         let open = |decree: Decree| {
             let path = self.path.join(FileName::Checkpoint(decree).to_string());
@@ -161,8 +169,9 @@ impl Replay<'_> {
         Ok(reader)
     }
 
-    /// Checks the checkpoint's configuration number against the logs. This is needed directly after a reconfiguration, when the header's
-    /// `next_vote` is a placeholder and has no configuration number to compare with.
+    /// Checks the checkpoint's configuration number against the logs. This is needed directly after a
+    /// reconfiguration, when the header's `next_vote` is a placeholder and has no configuration number to
+    /// compare with.
     fn check_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
         let Some(configuration) = header.configuration.as_ref() else {
             return Ok(());
@@ -200,7 +209,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Reads the promised ballot from the header of an unusable checkpoint. That header may be the only record of the promise [PROTO-14].
+    /// Reads the promised ballot from the header of an unusable checkpoint. That header may be the only
+    /// record of the promise [PROTO-14].
     fn promise_in(&self, decree: Decree) -> Ballot {
         let path = self.path.join(FileName::Checkpoint(decree).to_string());
         let header = self
@@ -211,8 +221,8 @@ impl Replay<'_> {
         header.map_or(Ballot::EMPTY, |(header, _)| believable_promise(&header))
     }
 
-    /// Fails if the file names show that logs after `checkpoint` are missing. This check runs before the checkpoint is
-    /// read [STOR-61] [STOR-62].
+    /// Fails if the file names show that logs after `checkpoint` are missing. This check runs before the
+    /// checkpoint is read [STOR-61] [STOR-62].
     fn require_logs_after(&self, checkpoint: Decree) -> Result<(), RestoreError> {
         let next = checkpoint.next();
         let logs = &self.listing.logs;
@@ -237,7 +247,8 @@ impl Replay<'_> {
             version: header.version,
             promised: header.promised,
             next_vote: header.next_vote.clone(),
-            // Compare the member ids only if the directory's id is known. A tool does not know it, and passes an empty id.
+            // Compare the member ids only if the directory's id is known. A tool does not know it, and passes
+            // an empty id.
             copied: self.is_marked(decree)
                 || (header.member != self.settings.member && self.settings.member != MemberId::EMPTY),
         });

@@ -1,5 +1,6 @@
-//! Handles log damage that other members can repair. The replay stops before the damage, and the replica does not vote until it has fetched
-//! the rest. The caller must enable this repair. Otherwise startup fails, as in the legacy library [STOR-30] [HARD-375].
+//! Handles log damage that other members can repair. The replay stops before the damage, and the replica does
+//! not vote until it has fetched the rest. The caller must enable this repair. Otherwise startup fails, as in
+//! the legacy library [STOR-30] [HARD-375].
 
 use super::records::CurrentLog;
 use super::{Replay, ScannedLog};
@@ -13,8 +14,8 @@ pub(crate) enum Help {
     /// Nothing can be fetched: the replica is alone, or the caller is a tool.
     #[default]
     None,
-    /// The replica may start despite a damaged checkpoint, and fetch the missing decrees from other members [HARD-374]. Repairing a damaged
-    /// log requires `All`.
+    /// The replica may start despite a damaged checkpoint, and fetch the missing decrees from other
+    /// members [HARD-374]. Repairing a damaged log requires `All`.
     Checkpoints,
     /// The replica can fetch any missing data.
     All,
@@ -41,10 +42,12 @@ impl Replay<'_> {
         self.voting_configuration.members.nodes.len() > 1
     }
 
-    /// Stops the replay at the damage at `offset` in `log`. Returns `error` if other members cannot repair the damage.
+    /// Stops the replay at the damage at `offset` in `log`. Returns `error` if other members cannot repair
+    /// the damage.
     ///
-    /// The rest of the log may have held votes and promises that are now unknown, so the directory is marked as having lost data. The
-    /// progress file keeps the facts gathered from the intact records after the damage [HARD-395].
+    /// The rest of the log may have held votes and promises that are now unknown, so the directory is marked
+    /// as having lost data. The progress file keeps the facts gathered from the intact records after the
+    /// damage [HARD-395].
     pub(super) fn end_history(
         &mut self,
         error: RestoreError,
@@ -55,14 +58,15 @@ impl Replay<'_> {
             return Err(error);
         }
         let remains = self.read_remains(log.name, offset)?;
-        // Fail if this is the only member, because nobody can supply the lost entries. Former members lack the decrees that were committed
-        // after they left.
+        // Fail if this is the only member, because nobody can supply the lost entries. Former members lack
+        // the decrees that were committed after they left.
         if remains.members.map_or(!self.has_others(), |members| members <= 1) {
             return Err(error);
         }
         RareBranch::LogRepaired.reached();
         if !self.is_lost() {
-            // Record the newest intact vote as this member's last vote, unless there are signs that a newer vote was lost too.
+            // Record the newest intact vote as this member's last vote, unless there are signs that a newer
+            // vote was lost too.
             let is_last = |newest: &Position| {
                 newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
             };
@@ -76,7 +80,8 @@ impl Replay<'_> {
         if self.hidden.take().is_some()
             && let Some(before) = self.logs.last_mut()
         {
-            // The previous log ended in a bad record that might have been a torn write. Treat that record as damage too.
+            // The previous log ended in a bad record that might have been a torn write. Treat that record as
+            // damage too.
             before.is_damaged = true;
         }
         let name = log.name;
@@ -92,12 +97,13 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Decides whether a complete last record with a wrong checksum is damage (true) or an interrupted write (false). A damaged record may
-    /// have been acknowledged.
+    /// Decides whether a complete last record with a wrong checksum is damage (true) or an interrupted write
+    /// (false). A damaged record may have been acknowledged.
     ///
-    /// A record with an all-zero page is an interrupted write. In a log with preallocated zeroes, a write that stopped within its last page
-    /// cannot be told from damage. A replica with peers then assumes damage, and fetches the record again. A sole member assumes an
-    /// interrupted write, because it could never start otherwise.
+    /// A record with an all-zero page is an interrupted write. In a log with preallocated zeroes, a write
+    /// that stopped within its last page cannot be told from damage. A replica with peers then assumes
+    /// damage, and fetches the record again. A sole member assumes an interrupted write, because it could
+    /// never start otherwise.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(
         &self,
         log: &CurrentLog<'_>,

@@ -1,4 +1,5 @@
-//! Handles a gap in the logs, and the log records after it, when the only checkpoint that covers the gap is damaged [HARD-374].
+//! Handles a gap in the logs, and the log records after it, when the only checkpoint that covers the gap is
+//! damaged [HARD-374].
 
 use super::Replay;
 use super::records::{CurrentLog, promise_of_next_configuration};
@@ -9,8 +10,9 @@ use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Sets the newest log aside if it has no votes and directly follows an unusable checkpoint. Otherwise the replica would treat that log
-    /// as current and append earlier decrees to it. The checkpoint could then never be used again [HARD-374] [STOR-17].
+    /// Sets the newest log aside if it has no votes and directly follows an unusable checkpoint. Otherwise
+    /// the replica would treat that log as current and append earlier decrees to it. The checkpoint could
+    /// then never be used again [HARD-374] [STOR-17].
     pub(super) fn leave_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
         while let [_, .., newest] = &self.logs[..]
             && newest.indexed.last().is_none()
@@ -24,8 +26,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Marks each unusable checkpoint that is ahead of the replayed log as if it were copied from another member. The replica may load it
-    /// after a later restart. Like a real copy, it then lacks the promises stored in the earlier logs [HARD-368].
+    /// Marks each unusable checkpoint that is ahead of the replayed log as if it were copied from another
+    /// member. The replica may load it after a later restart. Like a real copy, it then lacks the promises
+    /// stored in the earlier logs [HARD-368].
     pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
         let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
         self.unusable
@@ -35,7 +38,8 @@ impl Replay<'_> {
             .try_for_each(|decree| self.mark(directory, decree))
     }
 
-    /// Marks the checkpoint of `decree` as a copy. The marker file means that the checkpoint was not produced from this directory's logs.
+    /// Marks the checkpoint of `decree` as a copy. The marker file means that the checkpoint was not produced
+    /// from this directory's logs.
     pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
         if self.is_marked(decree) {
             return Ok(());
@@ -48,8 +52,8 @@ impl Replay<'_> {
         self.listing.copy_marks().any(|at| at == decree)
     }
 
-    /// Handles a gap in the logs before the vote `found`. If an unusable checkpoint covers the missing decrees, the replay executes nothing
-    /// after the gap. Otherwise startup fails [HARD-374] [HARD-375].
+    /// Handles a gap in the logs before the vote `found`. If an unusable checkpoint covers the missing
+    /// decrees, the replay executes nothing after the gap. Otherwise startup fails [HARD-374] [HARD-375].
     pub(super) fn gap(
         &mut self,
         current: &CurrentLog<'_>,
@@ -62,8 +66,8 @@ impl Replay<'_> {
         let covers =
             |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
         self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
-        // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is at least as high as any
-        // earlier promise.
+        // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is
+        // at least as high as any earlier promise.
         if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()
             && !current.used
         {
@@ -86,8 +90,9 @@ impl Replay<'_> {
         Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }))
     }
 
-    /// Reads a record that follows a gap in the logs. The record is not executed; it only shows what the replica has promised and accepted.
-    /// The usual ordering rules still apply [HARD-375]. A second gap is allowed only if another unusable checkpoint covers it.
+    /// Reads a record that follows a gap in the logs. The record is not executed; it only shows what the
+    /// replica has promised and accepted. The usual ordering rules still apply [HARD-375]. A second gap is
+    /// allowed only if another unusable checkpoint covers it.
     pub(super) fn record_after_gap(
         &mut self,
         current: &mut CurrentLog<'_>,
@@ -125,7 +130,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Records that the replica must fetch the vote at `missing` again, because it accepted that vote but can no longer read it.
+    /// Records that the replica must fetch the vote at `missing` again, because it accepted that vote but can
+    /// no longer read it.
     pub(super) fn require_relearning(&mut self, missing: Position) {
         let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };
         self.relearn = wanted.merge(Promise { promised: Ballot::EMPTY, relearn: self.relearn }).relearn;

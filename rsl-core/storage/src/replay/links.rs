@@ -1,8 +1,9 @@
-//! Replays linked votes. A linked vote carries a *link* that identifies the previous vote. This module also handles links that do not match
-//! the previous vote in the log [V7-21].
+//! Replays linked votes. A linked vote carries a *link* that identifies the previous vote. This module also
+//! handles links that do not match the previous vote in the log [V7-21].
 //!
-//! A mismatch can be harmless: a new primary proposed an already chosen vote again, and this replica did not fetch the new copy. A mismatch
-//! can also mean that the previous votes came from a deposed primary. The replay checks for the second case before it executes those votes.
+//! A mismatch can be harmless: a new primary proposed an already chosen vote again, and this replica did not
+//! fetch the new copy. A mismatch can also mean that the previous votes came from a deposed primary. The
+//! replay checks for the second case before it executes those votes.
 
 use super::Replay;
 use super::records::CurrentLog;
@@ -15,8 +16,8 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Replays a linked (pipelined) vote. Such a vote replaces any votes for the same and later decrees, and states which earlier decrees
-    /// are committed [V7-21].
+    /// Replays a linked (pipelined) vote. Such a vote replaces any votes for the same and later decrees, and
+    /// states which earlier decrees are committed [V7-21].
     pub(super) fn linked_vote(
         &mut self,
         vote: Vote,
@@ -43,7 +44,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Refuses the linked vote at `offset` if it would cause the execution of votes that may not have been chosen.
+    /// Refuses the linked vote at `offset` if it would cause the execution of votes that may not have been
+    /// chosen.
     pub(super) fn check_link(
         &self,
         vote: &Vote,
@@ -70,9 +72,9 @@ impl Replay<'_> {
         if decree > self.executed { tail.find(|own| own.decree() == decree) } else { None }
     }
 
-    /// Looks for a stale vote among the unexecuted votes before `vote`, and returns its decree. A vote is stale if the checkpoint or a
-    /// later record has a different proposal for the same decree. A stale vote means that a disk page is in the wrong place, and that
-    /// `vote` is on or after that page.
+    /// Looks for a stale vote among the unexecuted votes before `vote`, and returns its decree. A vote is
+    /// stale if the checkpoint or a later record has a different proposal for the same decree. A stale vote
+    /// means that a disk page is in the wrong place, and that `vote` is on or after that page.
     fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
         let before = vote.decree().previous();
         let differs = |other: &Vote| {
@@ -103,16 +105,17 @@ impl Replay<'_> {
         Ok(None)
     }
 
-    /// Fails if `vote`, which is linked to its predecessor, may follow a checkpoint that was copied from another member and that this
-    /// replay has not loaded. The earlier votes in the log may then come from a deposed primary, and may never have been chosen. Their
-    /// decrees can still be consecutive, so no gap reveals this case [V7-21].
+    /// Fails if `vote`, which is linked to its predecessor, may follow a checkpoint that was copied from
+    /// another member and that this replay has not loaded. The earlier votes in the log may then come from a
+    /// deposed primary, and may never have been chosen. Their decrees can still be consecutive, so no gap
+    /// reveals this case [V7-21].
     fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
         let before = vote.decree().previous();
         let checkpoints = &self.listing.checkpoints;
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
-        // Earlier releases wrote no marker file for a checkpoint that was copied from another member. So such a checkpoint may have existed
-        // at any decree before the oldest remaining checkpoint.
+        // Earlier releases wrote no marker file for a checkpoint that was copied from another member. So such
+        // a checkpoint may have existed at any decree before the oldest remaining checkpoint.
         let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
         let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
@@ -124,8 +127,9 @@ impl Replay<'_> {
         })
     }
 
-    /// Returns the decree of the last checkpoint copied from another member, ignoring checkpoints newer than the loaded one. Up to that
-    /// decree, the logs may hold stale linked votes that were never chosen, and that no later record replaces.
+    /// Returns the decree of the last checkpoint copied from another member, ignoring checkpoints newer than
+    /// the loaded one. Up to that decree, the logs may hold stale linked votes that were never chosen, and
+    /// that no later record replaces.
     pub(crate) fn last_copy(&self) -> Option<Decree> {
         let loaded = self.checkpoint.as_ref()?;
         if self.last_chosen == Decree::ZERO {
@@ -135,8 +139,9 @@ impl Replay<'_> {
         marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
     }
 
-    /// Writes a marker file if the loaded checkpoint was copied from another member. The marker lets `check_copies` find the checkpoint's
-    /// decree even after the checkpoint is deleted. Call this before appending to the log.
+    /// Writes a marker file if the loaded checkpoint was copied from another member. The marker lets
+    /// `check_copies` find the checkpoint's decree even after the checkpoint is deleted. Call this before
+    /// appending to the log.
     pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
         let Some(loaded) = &self.checkpoint else { return Ok(()) };
         if loaded.copied && loaded.next_vote.is_linked() {

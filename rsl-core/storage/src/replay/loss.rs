@@ -1,5 +1,5 @@
-//! Detects log files that are missing, emptied or shortened, even if the remaining files show no damage. The replica then votes only when
-//! the engine has evidence that nothing is missing [HARD-395] [HARD-398].
+//! Detects log files that are missing, emptied or shortened, even if the remaining files show no damage. The
+//! replica then votes only when the engine has evidence that nothing is missing [HARD-395] [HARD-398].
 
 use super::{Help, Replay};
 use crate::format::{FileName, Progress, Promise};
@@ -11,8 +11,8 @@ impl Replay<'_> {
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
         if !self.is_lost() {
-            // `progress.newest` is used only while the replica recovers from a data loss. No loss is recorded now, so clear any value left
-            // over from an earlier recovery.
+            // `progress.newest` is used only while the replica recovers from a data loss. No loss is recorded
+            // now, so clear any value left over from an earlier recovery.
             self.progress.newest = None;
         }
         self
@@ -23,8 +23,9 @@ impl Replay<'_> {
         self.relearn.and_then(Promise::lost_in).is_some()
     }
 
-    /// Ignores the progress file if it belongs to an older configuration than the loaded checkpoint. A tool may have created that
-    /// checkpoint from an older state, and the recorded progress then no longer applies.
+    /// Ignores the progress file if it belongs to an older configuration than the loaded checkpoint. A tool
+    /// may have created that checkpoint from an older state, and the recorded progress then no longer
+    /// applies.
     pub(super) fn drop_outdated_progress(&mut self) {
         let is_earlier = self.state_configuration.number > self.progress.configuration;
         if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
@@ -40,8 +41,9 @@ impl Replay<'_> {
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let held = self.accepted.decree();
         let proved = self.progress.chosen;
-        // The replica may already know that it must fetch all decrees up to the one in the progress file. In that case the logs are missing
-        // because the replica itself set them aside, so do not report a new loss.
+        // The replica may already know that it must fetch all decrees up to the one in the progress file. In
+        // that case the logs are missing because the replica itself set them aside, so do not report a new
+        // loss.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();
@@ -56,13 +58,13 @@ impl Replay<'_> {
         self.require_relearning(Promise::all_lost(self.voting_configuration.number));
     }
 
-    /// Returns whether logs are missing. That is the case if the replica has run before but has no log record, or if a checkpoint that it
-    /// saved itself is ahead of the logs. Complete logs would reach past that checkpoint, because a replica logs the next vote before it
-    /// saves a checkpoint [XFER-34].
+    /// Returns whether logs are missing. That is the case if the replica has run before but has no log
+    /// record, or if a checkpoint that it saved itself is ahead of the logs. Complete logs would reach past
+    /// that checkpoint, because a replica logs the next vote before it saves a checkpoint [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
-        // In protocol versions 1 and 2, the header does not say which member saved the checkpoint. So such a checkpoint never counts as
-        // this replica's own.
+        // In protocol versions 1 and 2, the header does not say which member saved the checkpoint. So such a
+        // checkpoint never counts as this replica's own.
         let is_own = self
             .checkpoint
             .as_ref()

@@ -21,12 +21,13 @@ pub(super) struct CurrentLog<'a> {
     pub(super) used: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
-    /// Whether the part of the log read so far contains a linked vote, which is a vote that identifies its predecessor.
+    /// Whether the part of the log read so far contains a linked vote, which is a vote that identifies its
+    /// predecessor.
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
-    /// The offset just after the last vote that raised the decree. Records after this offset may be stale disk pages that have overwritten
-    /// newer votes.
+    /// The offset just after the last vote that raised the decree. Records after this offset may be stale
+    /// disk pages that have overwritten newer votes.
     pub(super) advanced_to: u64,
     /// The index of the votes read from this log so far.
     pub(super) indexed: IndexedLog,
@@ -49,8 +50,9 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let listing = self.listing;
         let next = self.executed.next();
-        // Skip the logs before the one that should hold the next decree to execute [STOR-63]. Without a checkpoint all logs are replayed:
-        // even if `1.log` exists, `0.log` may contain a promise that is stored nowhere else [HARD-39].
+        // Skip the logs before the one that should hold the next decree to execute [STOR-63]. Without a
+        // checkpoint all logs are replayed: even if `1.log` exists, `0.log` may contain a promise that is
+        // stored nowhere else [HARD-39].
         let first = if self.checkpoint.is_some() || self.executed > Decree::ZERO {
             listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len())
         } else {
@@ -184,8 +186,8 @@ impl Replay<'_> {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
         if let Some(vote) = vote {
-            // Update the index only after the record has passed all checks. If the record is rejected, the repair of the log needs the
-            // index without that record.
+            // Update the index only after the record has passed all checks. If the record is rejected, the
+            // repair of the log needs the index without that record.
             current.indexed.cut(vote.decree.next());
             assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
             self.highest_vote = self.highest_vote.max(vote.decree);
@@ -230,10 +232,11 @@ impl Replay<'_> {
             let expected = self.last_vote.unwrap_or(self.executed).next();
             return self.gap(current, offset, vote, expected);
         }
-        // Detect decree 0 in a replay that has no checkpoint. That decree counts as accepted, but is never executed [HARD-369].
+        // Detect decree 0 in a replay that has no checkpoint. That decree counts as accepted, but is never
+        // executed [HARD-369].
         let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
-        // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already belongs to a later
-        // configuration.
+        // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already
+        // belongs to a later configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
             if self.last_configuration > record.header().configuration {
                 let previous = Box::new(self.accepted.position());
@@ -272,7 +275,9 @@ impl Replay<'_> {
     /// Handles a linked vote in `log` whose decree is already executed. It supersedes the unexecuted votes.
     fn linked_vote_of_executed(&mut self, vote: &Vote, log: Decree) -> Result<(), RestoreReason> {
         let repeats_last_executed = vote.decree() == self.executed && self.accepted.decree() >= self.executed;
-        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the checkpoint is ahead of the log, either because the checkpoint was copied or because the log was repaired.
+        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the
+        // checkpoint is ahead of the log, either because the checkpoint was copied or because the log was
+        // repaired.
         let may_be_ahead =
             self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
         if may_be_ahead && vote.decree() < self.executed && self.executed < log {
@@ -287,8 +292,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether the decree of `vote` may come next in the log. After a torn vote, the next vote must repeat the torn vote's decree
-    /// [STOR-17].
+    /// Whether the decree of `vote` may come next in the log. After a torn vote, the next vote must repeat
+    /// the torn vote's decree [STOR-17].
     fn follows(&mut self, vote: &Vote) -> bool {
         let decree = vote.decree();
         let in_order = match self.last_vote {
@@ -352,7 +357,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Saves a checkpoint if an executed request has asked for one. `next` is the vote that follows the checkpoint.
+    /// Saves a checkpoint if an executed request has asked for one. `next` is the vote that follows the
+    /// checkpoint.
     pub(super) fn save_if_asked(
         &mut self,
         is_asked: bool,
@@ -360,7 +366,8 @@ impl Replay<'_> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) {
-        // Do not save a checkpoint while the member list is empty, because a replica could not start from that checkpoint.
+        // Do not save a checkpoint while the member list is empty, because a replica could not start from
+        // that checkpoint.
         let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
         if is_asked
             && can_save
@@ -383,8 +390,9 @@ impl Replay<'_> {
         self.state_version = vote.version();
         let save = target.execute(vote);
         if let Some(members) = vote.reconfiguration() {
-            // Use the vote's configuration number if it is higher than the replay's. A replay that starts at the first decree may not know
-            // the right number, because the checkpoint with which the set was bootstrapped is gone.
+            // Use the vote's configuration number if it is higher than the replay's. A replay that starts at
+            // the first decree may not know the right number, because the checkpoint with which the set was
+            // bootstrapped is gone.
             let number = self.state_configuration.number.max(vote.header().configuration);
             self.state_configuration = Configuration {
                 number: number.saturating_add(1),

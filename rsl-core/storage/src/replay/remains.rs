@@ -1,4 +1,5 @@
-//! Gathers facts from the intact records after the damage in a log: promises, chosen decrees, the members, and perhaps the newest vote.
+//! Gathers facts from the intact records after the damage in a log: promises, chosen decrees, the members,
+//! and perhaps the newest vote.
 
 use std::io;
 
@@ -12,16 +13,16 @@ use crate::types::{Ballot, Decree, Position};
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     pub(super) promised: Ballot,
-    /// `configuration` is the number of the last configuration seen. `members` is the size of that configuration, or `None` if these
-    /// records do not include its member list.
+    /// `configuration` is the number of the last configuration seen. `members` is the size of that
+    /// configuration, or `None` if these records do not include its member list.
     pub(super) configuration: u32,
     pub(super) members: Option<usize>,
     /// The highest decree that these records prove to be chosen.
     pub(super) chosen: Decree,
     /// The position of the newest vote, if no damage follows that vote in the log.
     pub(super) newest: Option<Position>,
-    /// `highest` is the ballot and decree of the highest vote so far. If the last vote read is a reconfiguration, `proposed` is the number
-    /// of members that it proposes.
+    /// `highest` is the ballot and decree of the highest vote so far. If the last vote read is a
+    /// reconfiguration, `proposed` is the number of members that it proposes.
     highest: (Ballot, Decree),
     proposed: Option<usize>,
 }
@@ -41,15 +42,16 @@ impl Remains {
         let chosen = if vote.is_linked() { vote.chosen_before() } else { header.decree.previous() };
         self.chosen = self.chosen.max(chosen);
         self.proposed = vote.reconfiguration().map(|members| members.nodes.len());
-        // Treat this vote as the newest only if it is higher than all earlier votes. Otherwise it may be a stale disk page that has
-        // overwritten the real newest vote.
+        // Treat this vote as the newest only if it is higher than all earlier votes. Otherwise it may be a
+        // stale disk page that has overwritten the real newest vote.
         self.newest = ((header.ballot, header.decree) > self.highest).then(|| vote.position());
         self.highest = self.highest.max((header.ballot, header.decree));
     }
 }
 
 impl Replay<'_> {
-    /// Summarizes the intact records that follow the damage. Reads the log `first` from `offset` on, and then all later logs.
+    /// Summarizes the intact records that follow the damage. Reads the log `first` from `offset` on, and then
+    /// all later logs.
     pub(super) fn read_remains(&self, first: Decree, offset: u64) -> Result<Remains, RestoreError> {
         let mut remains = Remains {
             configuration: self.voting_configuration.number,
@@ -71,8 +73,8 @@ impl Replay<'_> {
         let reached = name.max(self.highest_vote).max(self.executed);
         let mut end = from;
         LogScanner::new(&*file)?.records_from(from, |at, record| {
-            // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent vote above that limit
-            // is only data inside a damaged record.
+            // Each record takes at least one page, so the file offset limits how high the decree can be. An
+            // apparent vote above that limit is only data inside a damaged record.
             let is_near = record.header().decree.0 <= reached.0.saturating_add(2 + at / PAGE);
             if at != end {
                 remains.newest = None;

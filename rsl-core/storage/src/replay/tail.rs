@@ -1,5 +1,5 @@
-//! Handles torn or damaged records at the end of a log, and any complete records after them. Also handles log files that duplicate earlier
-//! ones.
+//! Handles torn or damaged records at the end of a log, and any complete records after them. Also handles log
+//! files that duplicate earlier ones.
 
 use std::path::Path;
 
@@ -71,19 +71,21 @@ impl Replay<'_> {
 
     /// Searches for complete records after a damaged one.
     ///
-    /// A torn write affects only the last record. So if complete records follow the first page of a bad record, the bad record is damaged
-    /// and not torn, whatever its length field says. The later records may have been acknowledged. The replay keeps their ballots and
-    /// decrees, and the replica must fetch their votes again, as after a gap [HARD-374]. The damaged record's header is used if it is
-    /// plausible. Otherwise the record may have been a vote for the next decree.
+    /// A torn write affects only the last record. So if complete records follow the first page of a bad
+    /// record, the bad record is damaged and not torn, whatever its length field says. The later records may
+    /// have been acknowledged. The replay keeps their ballots and decrees, and the replica must fetch their
+    /// votes again, as after a gap [HARD-374]. The damaged record's header is used if it is plausible.
+    /// Otherwise the record may have been a vote for the next decree.
     ///
-    /// If more than the first page of the damaged record is unreadable, those pages may hide another record with any vote or promise. The
-    /// directory is then marked as having lost data.
+    /// If more than the first page of the damaged record is unreadable, those pages may hide another record
+    /// with any vote or promise. The directory is then marked as having lost data.
     ///
-    /// The same reasoning applies to a log with preallocated zeroes, because each record is written separately there. In such a log the
-    /// record's header may be missing too, which makes the log unusable.
+    /// The same reasoning applies to a log with preallocated zeroes, because each record is written
+    /// separately there. In such a log the record's header may be missing too, which makes the log unusable.
     ///
-    /// The damaged header's ballot is used even if the later records have lower ballots, because those records may really be request data
-    /// inside the damaged record. Overestimating the ballot only costs an election, whereas underestimating it loses a vote.
+    /// The damaged header's ballot is used even if the later records have lower ballots, because those
+    /// records may really be request data inside the damaged record. Overestimating the ballot only costs an
+    /// election, whereas underestimating it loses a vote.
     fn find_records_after<S: ReadAt + ?Sized>(
         &mut self,
         log: &CurrentLog<'_>,
@@ -94,8 +96,8 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
-        // `reached` is the decree of the last vote read or of the loaded checkpoint, whichever is higher. `known` is the maximum of
-        // `reached` and the decrees of the unusable checkpoints.
+        // `reached` is the decree of the last vote read or of the loaded checkpoint, whichever is higher.
+        // `known` is the maximum of `reached` and the decrees of the unusable checkpoints.
         let reached = accepted.decree.max(self.executed);
         let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
         let mut last = accepted;
@@ -114,8 +116,8 @@ impl Replay<'_> {
             let known = *last;
             prove(id, position, last, promised);
             if is_linked && id == RecordId::Vote {
-                // With linked votes, the highest decree and the highest ballot may be in different records. The replica must catch up to
-                // both.
+                // With linked votes, the highest decree and the highest ballot may be in different records.
+                // The replica must catch up to both.
                 *last = Position::new(known.decree.max(position.decree), known.ballot.max(position.ballot));
             }
         };
@@ -129,11 +131,11 @@ impl Replay<'_> {
             is_more_damaged |= at > end;
             end = at + record.padded_len();
             let position = record.position();
-            // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent record above that
-            // limit is only data inside a request.
+            // Each record takes at least one page, so the file offset limits how high the decree can be. An
+            // apparent record above that limit is only data inside a request.
             let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            // A Prepare may have a decree above `furthest`, because it carries the candidate's decree and not this member's. In a log with
-            // linked votes, a record may have a decree below `reached`.
+            // A Prepare may have a decree above `furthest`, because it carries the candidate's decree and not
+            // this member's. In a log with linked votes, a record may have a decree below `reached`.
             let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
             if is_near && (position.decree >= reached || is_linked || log.has_links) {
                 found = Some(position);
@@ -145,8 +147,8 @@ impl Replay<'_> {
             .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
         let Some(found) = found else { return Ok(()) };
         let Some(damaged) = damaged else {
-            // Without a header, the damaged record could be anything, even a promise with a higher ballot than all later records
-            // [PROTO-14].
+            // Without a header, the damaged record could be anything, even a promise with a higher ballot
+            // than all later records [PROTO-14].
             let text = format!("a page is missing, but complete records follow it, the last of them {found}");
             return Err(RestoreError::at(path, offset, RestoreReason::Damaged(text)));
         };
@@ -174,11 +176,12 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Raises the promised ballot from logs that are not replayed. A promise applies to all decrees [HARD-368]. Everything else in these
-    /// logs is ignored [STOR-63].
+    /// Raises the promised ballot from logs that are not replayed. A promise applies to all
+    /// decrees [HARD-368]. Everything else in these logs is ignored [STOR-63].
     ///
-    /// With `newest_only`, reads only the newest log that has a record. This covers a legacy replica that restarted after its first
-    /// checkpoint: it creates an empty log, and never reads the previous log again [HARD-371].
+    /// With `newest_only`, reads only the newest log that has a record. This covers a legacy replica that
+    /// restarted after its first checkpoint: it creates an empty log, and never reads the previous log
+    /// again [HARD-371].
     pub(super) fn read_promises(&mut self, logs: &[Decree], newest_only: bool) -> Result<(), RestoreError> {
         let known = self.promised;
         for &name in logs.iter().rev() {
@@ -209,7 +212,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Checks the rest of a damaged log that duplicates earlier logs. Fails if any record after the damage is not a duplicate [HARD-374].
+    /// Checks the rest of a damaged log that duplicates earlier logs. Fails if any record after the damage is
+    /// not a duplicate [HARD-374].
     fn check_repeated_end<S: ReadAt + ?Sized>(
         &self,
         path: &Path,
@@ -228,8 +232,8 @@ impl Replay<'_> {
         result
     }
 
-    /// Checks a record in a log that duplicates an earlier log. A record that the replayed state already includes is skipped, as in the
-    /// legacy library. A new record is an error.
+    /// Checks a record in a log that duplicates an earlier log. A record that the replayed state already
+    /// includes is skipped, as in the legacy library. A new record is an error.
     pub(super) fn repeated(&self, record: &Record) -> Result<(), RestoreReason> {
         let found = record.position();
         let is_known = match record {
@@ -244,8 +248,8 @@ impl Replay<'_> {
     }
 }
 
-/// Takes note of a record that cannot be replayed. Raises `promised` to the record's ballot. Also raises `last` to the record's position,
-/// unless the record is a Prepare.
+/// Takes note of a record that cannot be replayed. Raises `promised` to the record's ballot. Also raises
+/// `last` to the record's position, unless the record is a Prepare.
 fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
     *promised = (*promised).max(position.ballot);
     // The decree is compared first, because the ballot of a damaged header may be too high.

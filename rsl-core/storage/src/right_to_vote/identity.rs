@@ -1,5 +1,5 @@
-//! The identity file of a data directory. The replica reads the file at startup, and replaces it whenever it has new information to store
-//! there [V7-25].
+//! The identity file of a data directory. The replica reads the file at startup, and replaces it whenever it
+//! has new information to store there [V7-25].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -50,9 +50,10 @@ impl Directory {
         known.as_ref().and_then(LegacyBarrier::in_record).map_or(Ok(()), |_| self.update_guard())
     }
 
-    /// Assigns the directory to another replica set while no replica uses it. An operator needs this to rebuild a set from its surviving
-    /// members: old members that return later are then recognized as belonging to a different set. `identity` is the current identity of
-    /// the directory, and `at` is the time in seconds since 1970.
+    /// Assigns the directory to another replica set while no replica uses it. An operator needs this to
+    /// rebuild a set from its surviving members: old members that return later are then recognized as
+    /// belonging to a different set. `identity` is the current identity of the directory, and `at` is the
+    /// time in seconds since 1970.
     ///
     /// # Errors
     /// Like [`write_identity`](Self::write_identity).
@@ -80,8 +81,8 @@ pub fn read_record(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Direc
     read(disk, directory, |bytes| DirectoryRecord::decode(bytes).map(Some))
 }
 
-/// Reads the lineage of a directory: the identity of its set, and the earlier sets from which that set descends. `None` if the set has no
-/// identity.
+/// Reads the lineage of a directory: the identity of its set, and the earlier sets from which that set
+/// descends. `None` if the set has no identity.
 ///
 /// # Errors
 /// Like [`read_identity`].
@@ -89,8 +90,8 @@ pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Line
     read(disk, directory, Lineage::decode)
 }
 
-/// A message for the operator if the replica of this directory has diverged from the majority, and has stopped or is being repaired
-/// [V7-47].
+/// A message for the operator if the replica of this directory has diverged from the majority, and has
+/// stopped or is being repaired [V7-47].
 #[must_use]
 pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     if let Some(Repair::TakeState(source)) =
@@ -109,7 +110,8 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     Some(format!("its replica has {what} than a majority, in {place}, and has stopped (see {section})"))
 }
 
-/// Writes the identity file for a new set. The directory must not be in use. This function needs neither the directory's lock nor `Temp`.
+/// Writes the identity file for a new set. The directory must not be in use. This function needs neither the
+/// directory's lock nor `Temp`.
 pub(crate) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
     let scratch = directory.join(SCRATCH);
     match disk.remove(&scratch) {
@@ -142,20 +144,22 @@ fn read<T>(
     }
 }
 
-/// The state of the identity file at startup. The replica and the tools determine it with the same function. The `Display` text tells an
-/// operator the consequences and what to do.
+/// The state of the identity file at startup. The replica and the tools determine it with the same function.
+/// The `Display` text tells an operator the consequences and what to do.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum IdentityAtStart {
-    /// The file is missing. The replica creates an identity for the directory and learns the identity of the set from the other members.
+    /// The file is missing. The replica creates an identity for the directory and learns the identity of the
+    /// set from the other members.
     Absent,
-    /// A tool has created the directory for the new set with this id. At startup, the replica adds its member id and a directory id to the
-    /// file.
+    /// A tool has created the directory for the new set with this id. At startup, the replica adds its member
+    /// id and a directory id to the file.
     NewSet(SetId),
-    /// The identity file is valid, and is kept. The replica refuses to start if the file names another member, and warns if the file names
-    /// another address.
+    /// The identity file is valid, and is kept. The replica refuses to start if the file names another
+    /// member, and warns if the file names another address.
     Kept(Identity),
-    /// The identity file is damaged. It is treated as missing, because the replica can get the set's identity from the other members.
+    /// The identity file is damaged. It is treated as missing, because the replica can get the set's identity
+    /// from the other members.
     Damaged(io::Error),
     /// The identity file cannot be read, so it is unknown which member owns the directory. Startup fails.
     Unreadable(io::Error),

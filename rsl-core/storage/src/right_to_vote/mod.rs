@@ -1,5 +1,5 @@
-//! Reads and writes the files that determine whether the member of a directory may vote. `engine/right_to_vote/mod.rs` in the protocol
-//! crate has the whole rule, and the invariants of these files.
+//! Reads and writes the files that determine whether the member of a directory may vote.
+//! `engine/right_to_vote/mod.rs` in the protocol crate has the whole rule, and the invariants of these files.
 //!
 //! | file | job |
 //! |---|---|

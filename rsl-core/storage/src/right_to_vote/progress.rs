@@ -1,4 +1,5 @@
-//! The progress file, which records how far the log has reached, and the file with which an operator vouches for a directory [HARD-398].
+//! The progress file, which records how far the log has reached, and the file with which an operator vouches
+//! for a directory [HARD-398].
 
 use std::io;
 use std::path::Path;
@@ -12,8 +13,9 @@ use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
 const MAX_PROGRESS_FILE: usize = 4096;
 
 impl Directory {
-    /// Records in the progress file how far the log reaches. The log must already be durable up to that point. The progress file is not
-    /// synced, because a stale value is still a valid lower bound, and a torn file is not treated as data loss.
+    /// Records in the progress file how far the log reaches. The log must already be durable up to that
+    /// point. The progress file is not synced, because a stale value is still a valid lower bound, and a torn
+    /// file is not treated as data loss.
     ///
     /// # Errors
     /// When the disk fails, or another program keeps the file from being written.
@@ -22,8 +24,9 @@ impl Directory {
         overwrite(|mode| self.disk.try_open(&path, mode), progress).map(drop)
     }
 
-    /// Reads the progress file, which records how far the logs have reached. If the file is missing or damaged, the result names no decree.
-    /// After a restart the result is passed to [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
+    /// Reads the progress file, which records how far the logs have reached. If the file is missing or
+    /// damaged, the result names no decree. After a restart the result is passed to
+    /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
     ///
     /// # Errors
     /// When the disk fails.
@@ -37,8 +40,9 @@ impl Directory {
         self.disk.open(&self.path().join(VOUCH_FILE), OpenMode::Read).is_ok()
     }
 
-    /// Removes the marker file that `rsl vouch` created, and the progress file that the marker overrides. Call this before the replica
-    /// votes, so that the operator's permission does not also cover a later loss.
+    /// Removes the marker file that `rsl vouch` created, and the progress file that the marker overrides.
+    /// Call this before the replica votes, so that the operator's permission does not also cover a later
+    /// loss.
     ///
     /// # Errors
     /// When the disk fails.
@@ -55,8 +59,8 @@ impl Directory {
     }
 }
 
-/// Allows the member of a directory to vote, although it may have lost data. This may be called while the replica is running. Acknowledged
-/// requests are lost if only absent members have them.
+/// Allows the member of a directory to vote, although it may have lost data. This may be called while the
+/// replica is running. Acknowledged requests are lost if only absent members have them.
 ///
 /// # Errors
 /// When the disk fails.
@@ -105,8 +109,8 @@ fn checksum_in(file: &[u8]) -> &[u8] {
 /// Which release has written the progress file last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastWriter {
-    /// An early release of this library that does not track generations. A generation is a counter that rises whenever a member regains its
-    /// right to vote [V7-46].
+    /// An early release of this library that does not track generations. A generation is a counter that rises
+    /// whenever a member regains its right to vote [V7-46].
     Early,
     /// A release that, like this one, records the replica's highest ballot in the identity file [V7-48].
     This,
@@ -114,8 +118,9 @@ pub(crate) enum LastWriter {
     Unknown,
 }
 
-/// Determines which release last wrote the progress file, from the two copies of the checksum at the end of the file. An `Early` release
-/// updates neither copy. Later releases update the first copy, and only `This` also updates the second.
+/// Determines which release last wrote the progress file, from the two copies of the checksum at the end of
+/// the file. An `Early` release updates neither copy. Later releases update the first copy, and only `This`
+/// also updates the second.
 pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {

@@ -1,11 +1,12 @@
-//! Detects whether another program or an operator has changed a directory since this library last started there, and corrects the files
-//! that are now out of date [V7-48].
+//! Detects whether another program or an operator has changed a directory since this library last started
+//! there, and corrects the files that are now out of date [V7-48].
 //!
-//! Until a set uses pipelining, a replica records each new highest ballot in its identity file before it logs that ballot. A higher ballot
-//! in the log therefore proves that another program wrote the log.
+//! Until a set uses pipelining, a replica records each new highest ballot in its identity file before it logs
+//! that ballot. A higher ballot in the log therefore proves that another program wrote the log.
 //!
-//! This check misses a program that runs without raising the ballot, so only the progress file relies on it. In a directory where a legacy
-//! program may run, the set's identity is provisional, and the other facts in the identity file are valid only for one specific checkpoint.
+//! This check misses a program that runs without raising the ballot, so only the progress file relies on it.
+//! In a directory where a legacy program may run, the set's identity is provisional, and the other facts in
+//! the identity file are valid only for one specific checkpoint.
 
 use std::fmt;
 use std::io;
@@ -27,24 +28,29 @@ use crate::wire::Checksum;
 /// The number of bytes at the start and at the end of a checkpoint file that go into the file's fingerprint.
 const FINGERPRINT_BYTES: usize = 4096;
 
-/// The name of a marker file that earlier releases keep in `Temp`. They also keep a marker directory there, whose name is `SIGN_DIRECTORY`.
+/// The name of a marker file that earlier releases keep in `Temp`. They also keep a marker directory there,
+/// whose name is `SIGN_DIRECTORY`.
 pub const SIGN_FILE: &str = "rsl.ours";
 /// The name of a marker directory that earlier releases keep in `Temp`; see [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
-/// A reason why this library's files in a directory are stale. The `Display` text says how a starting replica corrects them.
+/// A reason why this library's files in a directory are stale. The `Display` text says how a starting replica
+/// corrects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release of this library has run in this directory. It kept the files up to date, except for the members' generation
-    /// numbers. A member's generation rises whenever that member regains its right to vote.
+    /// An earlier release of this library has run in this directory. It kept the files up to date, except for
+    /// the members' generation numbers. A member's generation rises whenever that member regains its right to
+    /// vote.
     EarlierRelease,
-    /// A legacy program has run in this directory. Meanwhile an operator may have replaced the logs and checkpoints, and the members may
-    /// have agreed on a different set identity.
+    /// A legacy program has run in this directory. Meanwhile an operator may have replaced the logs and
+    /// checkpoints, and the members may have agreed on a different set identity.
     Legacy,
-    /// An operator has created the checkpoint of this decree with a tool, and no replica has started from it yet.
+    /// An operator has created the checkpoint of this decree with a tool, and no replica has started from it
+    /// yet.
     MadeCheckpoint(Decree),
-    /// The newest checkpoint differs from the checkpoint recorded in the identity file, and a legacy program may have run here.
+    /// The newest checkpoint differs from the checkpoint recorded in the identity file, and a legacy program
+    /// may have run here.
     OtherCheckpoint,
 }
 
@@ -82,8 +88,8 @@ impl Takeover {
         let mut found = Vec::new();
         match last_writer(disk, dir)? {
             LastWriter::Early => found.push(Takeover::EarlierRelease),
-            // Look for signs of a legacy program only if `LEGACY_GUARD_FILE` is absent, because that file prevents such a program from
-            // starting.
+            // Look for signs of a legacy program only if `LEGACY_GUARD_FILE` is absent, because that file
+            // prevents such a program from starting.
             LastWriter::This
                 if !listing.has(LEGACY_GUARD_FILE) && has_foreign_ballot(disk, dir, &listing) =>
             {
@@ -94,8 +100,9 @@ impl Takeover {
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
-        // Skip a directory that was restored from a backup, because a restored set must wait for all its members. The identity file is
-        // needed to detect this case. By its header alone, the backup of a state on disk looks like a checkpoint that an operator created.
+        // Skip a directory that was restored from a backup, because a restored set must wait for all its
+        // members. The identity file is needed to detect this case. By its header alone, the backup of a
+        // state on disk looks like a checkpoint that an operator created.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
         let is_whole = |made: &Decree| {
@@ -130,8 +137,8 @@ impl Takeover {
             record.past.releases.clear();
         }
         if self.voids_progress() {
-            // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs that ballot to detect again
-            // that another program has used the directory.
+            // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs
+            // that ballot to detect again that another program has used the directory.
             let highest_ballot = record.past.highest_ballot;
             record.past = Past::default();
             record.past.highest_ballot = highest_ballot;
@@ -141,16 +148,17 @@ impl Takeover {
             record.past.founded_at = Some((made.next(), 1));
         }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
-            // Treat the set's identity as only proposed, and no longer as agreed. The members will agree on it again, unless they have
-            // meanwhile agreed on another identity.
+            // Treat the set's identity as only proposed, and no longer as agreed. The members will agree on
+            // it again, unless they have meanwhile agreed on another identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
     }
 }
 
-/// Returns a fingerprint that distinguishes checkpoints of the same decree, or 0 if the checkpoint is missing or unreadable. The
-/// fingerprint covers the file's size and its first and last bytes. Those bytes include the next vote and the checksum of the last block.
+/// Returns a fingerprint that distinguishes checkpoints of the same decree, or 0 if the checkpoint is missing
+/// or unreadable. The fingerprint covers the file's size and its first and last bytes. Those bytes include
+/// the next vote and the checksum of the last block.
 #[must_use]
 pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree>) -> u64 {
     let read = |decree| -> io::Result<u64> {
@@ -162,8 +170,8 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
         sum.update(&size.to_le_bytes());
         for offset in [0, size - end.len() as u64] {
             read_exact_at(&*file, offset, &mut end)?;
-            // Reverse the bytes before checksumming them. In file order, a block and its stored checksum would cancel each other out in
-            // `sum`.
+            // Reverse the bytes before checksumming them. In file order, a block and its stored checksum
+            // would cancel each other out in `sum`.
             end.reverse();
             sum.update(&end);
         }
@@ -172,16 +180,16 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
     decree.and_then(|decree| read(decree).ok()).unwrap_or(0)
 }
 
-/// Returns whether the newest log contains a ballot above every ballot that this library has recorded. Another program must then have
-/// written the log. Returns false if a file cannot be read.
+/// Returns whether the newest log contains a ballot above every ballot that this library has recorded.
+/// Another program must then have written the log. Returns false if a file cannot be read.
 fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     let open = |name: FileName| disk.open(&dir.join(name.to_string()), OpenMode::Read).ok();
     let find = || {
         let record = read_record(disk, dir).ok()??;
         let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
         if let Some(newest) = listing.checkpoints.last() {
-            // If the checkpoint was copied from another member, its ballots are no sign of another program. A replica logs those ballots
-            // itself when it starts from that checkpoint.
+            // If the checkpoint was copied from another member, its ballots are no sign of another program. A
+            // replica logs those ballots itself when it starts from that checkpoint.
             let file = open(FileName::Checkpoint(*newest))?;
             let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
             if header.member != record.identity.member {
@@ -201,8 +209,8 @@ fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     find().is_some()
 }
 
-/// Returns the decree of the newest checkpoint if a tool created that checkpoint and no replica has seen it yet. A replica marks such a
-/// checkpoint as a copy on first sight, so it is reported only once.
+/// Returns the decree of the newest checkpoint if a tool created that checkpoint and no replica has seen it
+/// yet. A replica marks such a checkpoint as a copy on first sight, so it is reported only once.
 fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<Decree>> {
     let Some(&decree) = listing.checkpoints.last().filter(|decree| !listing.has(&copy_mark(**decree))) else {
         return Ok(None);
@@ -216,8 +224,8 @@ fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> i
 }
 
 impl Directory {
-    /// Corrects this library's out-of-date files at startup, and returns why they were out of date. If a crash interrupts the call, the
-    /// next call finds the same reasons.
+    /// Corrects this library's out-of-date files at startup, and returns why they were out of date. If a
+    /// crash interrupts the call, the next call finds the same reasons.
     ///
     /// # Errors
     /// When the disk fails.
@@ -241,9 +249,9 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
-                // Do not vouch for a member whose progress file is missing or records nothing. Its disk may have been wiped, and the
-                // checkpoint may have been placed there only as a starting point. Such a member must ask the other members before it votes,
-                // as usual.
+                // Do not vouch for a member whose progress file is missing or records nothing. Its disk may
+                // have been wiped, and the checkpoint may have been placed there only as a starting point.
+                // Such a member must ask the other members before it votes, as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }
@@ -254,8 +262,8 @@ impl Directory {
         Ok(found)
     }
 
-    /// Marks the log as incomplete in a directory that was copied from another member, so that this member does not inherit the other
-    /// member's right to vote.
+    /// Marks the log as incomplete in a directory that was copied from another member, so that this member
+    /// does not inherit the other member's right to vote.
     ///
     /// # Errors
     /// When the disk fails.

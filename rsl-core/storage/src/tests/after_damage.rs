@@ -1,4 +1,5 @@
-//! Intact records after a damaged one are never dropped in silence, and a repair leaves a directory that starts again [HARD-374].
+//! Intact records after a damaged one are never dropped in silence, and a repair leaves a directory that
+//! starts again [HARD-374].
 
 use super::linked::{chain, linked};
 use super::*;
@@ -13,7 +14,8 @@ fn torn_head(decree: u64) -> Vec<u8> {
     log(&[big_vote(decree, 1, 50_000)])[..512].to_vec()
 }
 
-/// A linked vote may go back, and the log of a candidate may be much longer or shorter than the own one [PROTO-14] [V7-21].
+/// A linked vote may go back, and the log of a candidate may be much longer or shorter than the own
+/// one [PROTO-14] [V7-21].
 #[test]
 fn records_of_far_decrees_count() {
     let goes_back = linked(4, 2, &chain()[3], 3);
@@ -37,7 +39,8 @@ fn records_of_far_decrees_count() {
     }
 }
 
-/// The first damaged record seems to reach beyond the file. The second one may be an acknowledged vote, even if only promises follow.
+/// The first damaged record seems to reach beyond the file. The second one may be an acknowledged vote, even
+/// if only promises follow.
 #[test]
 fn a_second_damaged_record_may_have_held_anything() {
     for first in [prepare(2, 2), vote(3, 1)] {
@@ -58,7 +61,8 @@ fn a_second_damaged_record_may_have_held_anything() {
     }
 }
 
-/// An old vote has landed on the first page of the newest log, after a gap. It does not lower the decrees that can follow [V7-21].
+/// An old vote has landed on the first page of the newest log, after a gap. It does not lower the decrees
+/// that can follow [V7-21].
 #[test]
 fn a_misplaced_vote_hides_no_later_one() {
     let mut records = chain();
@@ -132,7 +136,8 @@ fn a_vote_of_an_ended_configuration_replaces_nothing() {
     assert_eq!(repair(&disk).log.index().files()[0].votes, Some((Decree(6), Decree(6))));
 }
 
-/// A repair has kept a misplaced vote as the only one of `7.log`. Without the repair's mark, that log has lost its votes.
+/// A repair has kept a misplaced vote as the only one of `7.log`. Without the repair's mark, that log has
+/// lost its votes.
 #[test]
 fn a_repaired_log_may_end_before_the_own_checkpoint() {
     for is_repaired in [true, false] {
@@ -152,8 +157,8 @@ fn a_repaired_log_may_end_before_the_own_checkpoint() {
     }
 }
 
-/// One start cannot load the checkpoint, and cuts the history back below it. The next one loads it. It lacks the promises that
-/// were made in between [PROTO-14] [HARD-368].
+/// One start cannot load the checkpoint, and cuts the history back below it. The next one loads it. It lacks
+/// the promises that were made in between [PROTO-14] [HARD-368].
 #[test]
 fn promises_below_a_skipped_checkpoint_stay() {
     let disk = disk();

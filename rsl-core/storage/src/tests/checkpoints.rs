@@ -20,8 +20,8 @@ fn pattern(length: usize) -> Vec<u8> {
     (0..=250).cycle().take(length).collect()
 }
 
-/// State of any length is read back in every version, and the file has exactly the size in the table [STOR-39]
-/// [STOR-41] [STOR-42] [STOR-43] [STOR-44] [STOR-45] [STOR-47] [STOR-76] [STOR-78] [STOR-79].
+/// State of any length is read back in every version, and the file has exactly the size in the
+/// table [STOR-39] [STOR-41] [STOR-42] [STOR-43] [STOR-44] [STOR-45] [STOR-47] [STOR-76] [STOR-78] [STOR-79].
 #[test]
 fn states_of_edge_lengths_come_back() {
     for version in ProtocolVersion::ALL {
@@ -46,8 +46,8 @@ fn states_of_edge_lengths_come_back() {
     }
 }
 
-/// A version 4 file may have a raw body, as a file migrated from version 3 has. Its size in the header is then
-/// ignored [STOR-41] [STOR-47].
+/// A version 4 file may have a raw body, as a file migrated from version 3 has. Its size in the header is
+/// then ignored [STOR-41] [STOR-47].
 #[test]
 fn newer_versions_may_have_raw_bodies() {
     let (disk, bytes) = saved(ProtocolVersion::V4, b"");
@@ -67,8 +67,8 @@ fn newer_versions_may_have_raw_bodies() {
     assert_eq!(copied.get(&path("3.codex")), Some(bytes));
 }
 
-/// A checkpoint at N contains the vote of N + 1. If a request names no next vote, the first vote of the execution
-/// queue is used [STOR-48].
+/// A checkpoint at N contains the vote of N + 1. If a request names no next vote, the first vote of the
+/// execution queue is used [STOR-48].
 #[test]
 fn the_next_vote_is_the_next() {
     let disk = disk();
@@ -93,8 +93,8 @@ fn the_next_vote_is_the_next() {
     assert_eq!(NewCheckpoint::from_request(&request, &head, member("1")).next_vote, named);
 }
 
-/// Reading a damaged block fails. Reading earlier blocks works, and opening the file checks no block [STOR-46]
-/// [STOR-75].
+/// Reading a damaged block fails. Reading earlier blocks works, and opening the file checks no
+/// block [STOR-46] [STOR-75].
 #[test]
 fn damaged_blocks_fail_when_read() {
     let (disk, mut bytes) = saved(ProtocolVersion::V4, &pattern(FULL + 100));
@@ -147,8 +147,8 @@ fn skip_and_seek_are_exact() {
     }
 }
 
-/// A next vote of version 3 or later raises the version of the header, because otherwise it would be read in the
-/// wrong version. A placeholder without a checksum gets one [HARD-42] [HARD-44].
+/// A next vote of version 3 or later raises the version of the header, because otherwise it would be read in
+/// the wrong version. A placeholder without a checksum gets one [HARD-42] [HARD-44].
 #[test]
 fn headers_fit_their_next_vote() {
     let disk = disk();
@@ -185,8 +185,8 @@ fn the_promise_covers_the_next_vote() {
     assert_eq!(reader.header().promised, ballot(9));
 }
 
-/// A checkpoint gets its name only after all steps have succeeded. A failure at any step leaves no file under the
-/// final name or in `Temp` [STOR-49] [STOR-50] [XFER-37] [HARD-51] [HARD-362] [HARD-381].
+/// A checkpoint gets its name only after all steps have succeeded. A failure at any step leaves no file under
+/// the final name or in `Temp` [STOR-49] [STOR-50] [XFER-37] [HARD-51] [HARD-362] [HARD-381].
 #[test]
 fn a_failing_save_leaves_nothing() {
     let state = pattern(FULL + 10);
@@ -229,8 +229,8 @@ fn a_failing_save_leaves_nothing() {
     assert_eq!(names(&disk), [""; 0]);
 }
 
-/// If the application ignores a failed write, no checkpoint is published, even if all later steps succeed. A file
-/// with a damaged block is not published either [HARD-535].
+/// If the application ignores a failed write, no checkpoint is published, even if all later steps succeed. A
+/// file with a damaged block is not published either [HARD-535].
 #[test]
 fn an_ignored_write_error_fails_the_save() {
     let disk = disk();
@@ -290,8 +290,8 @@ fn copy(
     (disk, result)
 }
 
-/// A copy equals its source, except that its highest ballot may be raised. In versions 1 and 2 it is identical
-/// [STOR-53] [XFER-23].
+/// A copy equals its source, except that its highest ballot may be raised. In versions 1 and 2 it is
+/// identical [STOR-53] [XFER-23].
 #[test]
 fn copies_differ_in_the_promise_only() {
     for version in ProtocolVersion::ALL {
@@ -327,8 +327,8 @@ fn undefined_header_bytes_are_zeroed() {
     assert_eq!(disk.get(&path("3.codex")), Some(bytes));
 }
 
-/// A checkpoint without block checksums does not state its size. If its sender announced a wrong size or none, the copy is
-/// rejected, not truncated [HARD-391] [HARD-47].
+/// A checkpoint without block checksums does not state its size. If its sender announced a wrong size or
+/// none, the copy is rejected, not truncated [HARD-391] [HARD-47].
 #[test]
 fn a_copy_ends_where_its_file_ends() {
     let (_, bytes) = saved(ProtocolVersion::V3, &pattern(5000));
@@ -342,8 +342,8 @@ fn a_copy_ends_where_its_file_ends() {
     }
 }
 
-/// A file that is not exactly the requested checkpoint is discarded, and the replica continues [WIRE-42] [HARD-22]
-/// [HARD-45] [HARD-46] [HARD-47] [HARD-361] [HARD-38].
+/// A file that is not exactly the requested checkpoint is discarded, and the replica
+/// continues [WIRE-42] [HARD-22] [HARD-45] [HARD-46] [HARD-47] [HARD-361] [HARD-38].
 #[test]
 fn copies_are_verified() {
     let (_, bytes) = saved(ProtocolVersion::V4, &pattern(5000));
@@ -423,8 +423,8 @@ fn retention_deletes_files() {
     assert_eq!(failures.iter().map(|failure| failure.path.clone()).collect::<Vec<_>>(), [path("3.codex")]);
 }
 
-/// Whatever the size of a checkpoint, the disk has at most one portion of it to write when a log sync waits. This
-/// holds for saving with blocks, saving a raw body, and copying.
+/// Whatever the size of a checkpoint, the disk has at most one portion of it to write when a log sync waits.
+/// This holds for saving with blocks, saving a raw body, and copying.
 #[test]
 fn a_large_checkpoint_is_synced_as_it_grows() {
     const PORTION: usize = 1024 * 1024;
@@ -462,8 +462,8 @@ fn a_large_checkpoint_is_synced_as_it_grows() {
     copy_checkpoint(&open(&disk), request(0, ballot(1)), &mut source).unwrap();
 }
 
-/// The file has four bytes and is replaced atomically. A failure is reported and keeps the old number [STOR-7]
-/// [HARD-51] [HARD-52] [HARD-343].
+/// The file has four bytes and is replaced atomically. A failure is reported and keeps the old
+/// number [STOR-7] [HARD-51] [HARD-52] [HARD-343].
 #[test]
 fn defunct_numbers_are_replaced_as_a_whole() {
     let disk = disk();
@@ -507,8 +507,8 @@ fn the_data_directory() {
     }
 }
 
-/// Missing directories are created, except the parent of the working directory. A separator at the end of the path
-/// has no effect. Files in `Temp` are deleted, its subdirectories stay [STOR-2] [STOR-3] [API-25].
+/// Missing directories are created, except the parent of the working directory. A separator at the end of the
+/// path has no effect. Files in `Temp` are deleted, its subdirectories stay [STOR-2] [STOR-3] [API-25].
 #[test]
 fn opening_prepares_the_directory() {
     let disk = MemDisk::with_directory(Path::new("/srv"));
@@ -532,8 +532,8 @@ fn opening_prepares_the_directory() {
     }
 }
 
-/// A second replica is refused, and the error names the process that uses the directory [DEC-26]. The names of
-/// the lock files match neither pattern.
+/// A second replica is refused, and the error names the process that uses the directory [DEC-26]. The names
+/// of the lock files match neither pattern.
 #[test]
 fn one_writer_per_directory() {
     let disk = disk();
@@ -550,8 +550,8 @@ fn one_writer_per_directory() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A damaged or truncated file gives an error or a state, and never a panic. With blocks it never gives a wrong
-    /// state [STOR-37] [STOR-45] [HARD-38] [HARD-54].
+    /// A damaged or truncated file gives an error or a state, and never a panic. With blocks it never gives a
+    /// wrong state [STOR-37] [STOR-45] [HARD-38] [HARD-54].
     #[test]
     fn mutations_never_panic(
         version in 0_usize..6,

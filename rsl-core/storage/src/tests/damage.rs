@@ -23,9 +23,9 @@ fn lost() -> Option<Position> {
     Some(Promise::all_lost(1))
 }
 
-/// One page of a log changes. Without help the start fails or drops the last record, as legacy does. With help it keeps the votes
-/// before the damage, and the replica has to learn the rest before it votes. The next start finds the same, also after a crash
-/// at any moment of the repair. The damaged file stays.
+/// One page of a log changes. Without help the start fails or drops the last record, as legacy does. With
+/// help it keeps the votes before the damage, and the replica has to learn the rest before it votes. The next
+/// start finds the same, also after a crash at any moment of the repair. The damaged file stays.
 #[test]
 fn votes_before_the_damage_are_kept() {
     let mut repaired = 0;
@@ -133,7 +133,8 @@ fn without_others_damage_ends_the_start() {
     assert!(matches!(*error.reason, RestoreReason::Damaged(_)), "{error}");
 }
 
-/// A write over zeroes that ended within its last page does not keep a sole member from starting. A wrong bit does [XFER-44].
+/// A write over zeroes that ended within its last page does not keep a sole member from starting. A wrong bit
+/// does [XFER-44].
 #[test]
 fn a_sole_member_starts_after_an_interrupted_write() {
     for is_interrupted in [true, false] {
@@ -155,7 +156,8 @@ fn a_sole_member_starts_after_an_interrupted_write() {
     }
 }
 
-/// The log for a copied checkpoint is still empty when one start cannot use that checkpoint. The next one can [HARD-374].
+/// The log for a copied checkpoint is still empty when one start cannot use that checkpoint. The next one
+/// can [HARD-374].
 #[test]
 fn a_checkpoint_that_was_unusable_once_is_used_again() {
     let disk = disk();
@@ -186,8 +188,9 @@ fn the_promise_after_an_unusable_checkpoint_is_kept_without_its_log() {
     }
 }
 
-/// Two pages of the last log come from elsewhere. The first makes it look like a copy of an earlier log. The second begins a long
-/// record, which hides the vote after it. That vote may have been acknowledged [HARD-374].
+/// Two pages of the last log come from elsewhere. The first makes it look like a copy of an earlier log. The
+/// second begins a long record, which hides the vote after it. That vote may have been
+/// acknowledged [HARD-374].
 #[test]
 fn a_log_that_seems_to_repeat_another_hides_no_vote() {
     // The long record ends with the file, or after it.
@@ -218,7 +221,8 @@ fn an_incomplete_copy_of_a_log_is_ignored() {
     }
 }
 
-/// Vote 3 has landed on vote 4, and the first page of a long record on vote 5. Vote 6 counts, although it seems to come too early.
+/// Vote 3 has landed on vote 4, and the first page of a long record on vote 5. Vote 6 counts, although it
+/// seems to come too early.
 #[test]
 fn a_repeated_vote_before_a_long_record_hides_no_vote() {
     let disk = disk();

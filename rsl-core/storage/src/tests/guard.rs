@@ -1,4 +1,5 @@
-//! The guard file is there whenever a legacy program must not start, also after a crash, and goes when it may again [HARD-57].
+//! The guard file is there whenever a legacy program must not start, also after a crash, and goes when it may
+//! again [HARD-57].
 
 use super::linked::chain;
 use super::*;

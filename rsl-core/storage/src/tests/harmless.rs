@@ -1,4 +1,5 @@
-//! A start keeps what it takes out of the log, and changes nothing for a checkpoint that the application refuses [HARD-374].
+//! A start keeps what it takes out of the log, and changes nothing for a checkpoint that the application
+//! refuses [HARD-374].
 
 use super::*;
 

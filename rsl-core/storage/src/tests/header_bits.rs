@@ -1,5 +1,5 @@
-//! A single wrong bit in the header of a checkpoint is detected or has no important effect. Also the start of a
-//! replica whose only checkpoint is damaged.
+//! A single wrong bit in the header of a checkpoint is detected or has no important effect. Also the start of
+//! a replica whose only checkpoint is damaged.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +21,8 @@ fn numbered() -> Arc<MemberSet> {
     Arc::new(MemberSet { nodes: [1, 2, 4].map(node).to_vec(), cookie: Bytes::from_static(b"cookie") })
 }
 
-/// Creates the checkpoint after `decree`. The replica promised ballot 5 after the vote of the next decree, before it
-/// saved the checkpoint.
+/// Creates the checkpoint after `decree`. The replica promised ballot 5 after the vote of the next decree,
+/// before it saved the checkpoint.
 fn put(disk: &MemDisk, version: ProtocolVersion, decree: u64) {
     let new = NewCheckpoint {
         configuration: Configuration { number: 1, initial_decree: Decree(1), members: numbered() },
@@ -32,8 +32,8 @@ fn put(disk: &MemDisk, version: ProtocolVersion, decree: u64) {
     save(&open(disk), new, state.as_bytes()).unwrap();
 }
 
-/// Restarts with each bit of the header of `9.codex` flipped. Returns the fields of the engine's initial state that
-/// differ. The error of a failed start must name the file.
+/// Restarts with each bit of the header of `9.codex` flipped. Returns the fields of the engine's initial
+/// state that differ. The error of a failed start must name the file.
 fn differences(disk: &MemDisk, version: ProtocolVersion) -> BTreeSet<&'static str> {
     let name = path("9.codex");
     let bytes = disk.get(&name).unwrap();
@@ -86,8 +86,8 @@ fn header_end(header: &CheckpointHeader) -> usize {
     bytes.windows(vote.len()).position(|found| found == &vote[..]).unwrap() + vote.len()
 }
 
-/// With a single file in the directory, the undetectable errors are known, and all others are rejected [HARD-68]
-/// [HARD-69].
+/// With a single file in the directory, the undetectable errors are known, and all others are
+/// rejected [HARD-68] [HARD-69].
 #[test]
 fn every_bit_of_a_header_alone() {
     for version in ProtocolVersion::ALL {
@@ -101,7 +101,8 @@ fn every_bit_of_a_header_alone() {
     }
 }
 
-/// With logs and older checkpoints beside it, a wrong header is detected, and the other files replace it [HARD-68].
+/// With logs and older checkpoints beside it, a wrong header is detected, and the other files replace
+/// it [HARD-68].
 #[test]
 fn every_bit_of_a_header_among_others() {
     for version in ProtocolVersion::ALL {
@@ -122,10 +123,10 @@ fn every_bit_of_a_header_among_others() {
     }
 }
 
-/// The only checkpoint is damaged, and the logs begin after it. The replica starts with an empty state and learns
-/// what it accepted before it votes. It does not start if it has no other members to learn from, or if the
-/// application rejects an intact file, which the next program may be able to load. Every error names the file
-/// [HARD-374] [HARD-69].
+/// The only checkpoint is damaged, and the logs begin after it. The replica starts with an empty state and
+/// learns what it accepted before it votes. It does not start if it has no other members to learn from, or if
+/// the application rejects an intact file, which the next program may be able to load. Every error names the
+/// file [HARD-374] [HARD-69].
 #[test]
 fn a_damaged_only_checkpoint() {
     let disk = disk();

@@ -7,8 +7,8 @@ use super::*;
 use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, Lineage, MemberRecord};
 use crate::types::{DirectoryId, SetId};
 
-/// The file is replaced atomically, also when the directory is assigned to another set. A missing file means no
-/// identity. A damaged or too long file is a separate error. A restart finds the same history [V7-25].
+/// The file is replaced atomically, also when the directory is assigned to another set. A missing file means
+/// no identity. A damaged or too long file is a separate error. A restart finds the same history [V7-25].
 #[test]
 fn the_identity_file() {
     let disk = disk();
@@ -32,8 +32,8 @@ fn the_identity_file() {
     }
 }
 
-/// A start treats a damaged file as missing: truncated anywhere, with one wrong bit, or with a later layout and no
-/// checksum. A complete file with a later layout is kept [V7-25].
+/// A start treats a damaged file as missing: truncated anywhere, with one wrong bit, or with a later layout
+/// and no checksum. A complete file with a later layout is kept [V7-25].
 #[test]
 fn a_start_knows_what_a_damaged_identity_file_means() {
     let disk = disk();
@@ -72,7 +72,8 @@ fn set(byte: u8) -> SetId {
     SetId::from_bytes([byte; 16]).unwrap()
 }
 
-/// The longest record stays below the size that earlier releases read, and they find their part in it [V7-46].
+/// The longest record stays below the size that earlier releases read, and they find their part in
+/// it [V7-46].
 #[test]
 fn a_record_contains_the_identity_of_earlier_releases() {
     let disk = disk();

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// An application that returns false when there is nothing to load has its initial state nevertheless, at the first start
-/// and at every later one [DEC-5] [HARD-573].
+/// An application that returns false when there is nothing to load has its initial state nevertheless, at the
+/// first start and at every later one [DEC-5] [HARD-573].
 #[test]
 fn refusing_the_initial_state() {
     let start_refusing = |disk: &MemDisk, refuse_loads| {
@@ -33,7 +33,8 @@ fn refusing_the_initial_state() {
     assert_eq!(restored.recovered.state_configuration.members, members(3));
     assert_eq!((app.loads, app.executed), (vec![None], vec![1, 2, 3]));
 
-    // The application never sees a checkpoint whose header is damaged. One that it rejects is skipped as well.
+    // The application never sees a checkpoint whose header is damaged. One that it rejects is skipped as
+    // well.
     put_checkpoint(&logged, 3);
     let state = logged.get(&path("3.codex")).unwrap();
     logged.put(&path("3.codex"), b"damaged");
@@ -43,7 +44,8 @@ fn refusing_the_initial_state() {
     let (restored, app) = start_refusing(&logged, 1);
     assert_eq!((restored.is_ok(), app.executed), (true, vec![1, 2, 3]));
 
-    // The log is not executed on top of what the application has read of a damaged state, whatever it says to that.
+    // The log is not executed on top of what the application has read of a damaged state, whatever it says to
+    // that.
     let mut damaged = state.clone();
     *damaged.last_mut().unwrap() ^= 1;
     logged.put(&path("3.codex"), &damaged);
@@ -54,8 +56,9 @@ fn refusing_the_initial_state() {
     }
 }
 
-/// A bootstrapped replica whose application rejects the only checkpoint executes its log from the first decree on. The
-/// number of the configuration then comes from the votes, because the checkpoint of the bootstrap is gone [PROTO-141].
+/// A bootstrapped replica whose application rejects the only checkpoint executes its log from the first
+/// decree on. The number of the configuration then comes from the votes, because the checkpoint of the
+/// bootstrap is gone [PROTO-141].
 #[test]
 fn a_replay_from_the_start_finds_the_number_of_the_configuration() {
     let original = disk();

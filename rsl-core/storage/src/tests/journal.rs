@@ -197,7 +197,8 @@ fn a_journal_is_found_from_the_data_directory() {
     assert_eq!(Path::new(&relative), Path::new("../journal"));
 }
 
-/// A replica that fails and starts again in the same process leaves nothing that keeps the files of this process for ever.
+/// A replica that fails and starts again in the same process leaves nothing that keeps the files of this
+/// process for ever.
 #[test]
 fn a_restart_beside_others_needs_no_earlier_records() {
     let disk = disk();
@@ -248,7 +249,8 @@ fn a_torn_beginning_of_a_used_file_is_ignored() {
     assert_eq!(last_decree(&failed, 1, Some(&mut earlier)), decree);
 }
 
-/// The restart of a zeroed log may write a record, and zeroes after it. With a journal, nothing is written over them.
+/// The restart of a zeroed log may write a record, and zeroes after it. With a journal, nothing is written
+/// over them.
 #[test]
 fn a_journaled_log_ends_with_its_last_record() {
     let disk = disk();

@@ -1,4 +1,5 @@
-//! Logs of votes that are linked to each other: several of them may not have passed, and later ones may replace them [V7-21].
+//! Logs of votes that are linked to each other: several of them may not have passed, and later ones may
+//! replace them [V7-21].
 
 use super::*;
 use crate::wire::Link;
@@ -12,7 +13,8 @@ pub(super) fn linked(decree: u64, id: u32, before: &Record, chosen: u64) -> Reco
     Record::Vote(Vote::with_link(header, &content, Some(Link::to(before))).unwrap())
 }
 
-/// Votes 0 to 2 by the old rules, then linked ones up to decree 6. Decree 3 is the last one that is known to have passed.
+/// Votes 0 to 2 by the old rules, then linked ones up to decree 6. Decree 3 is the last one that is known to
+/// have passed.
 pub(super) fn chain() -> Vec<Record> {
     let mut records = votes(0..=2);
     for decree in 3..=6 {
@@ -61,7 +63,8 @@ fn later_votes_replace_earlier_ones() {
     }
 }
 
-/// A later file replaces votes of an earlier one. A learner that got those first could never follow [V7-21] [XFER-3].
+/// A later file replaces votes of an earlier one. A learner that got those first could never
+/// follow [V7-21] [XFER-3].
 #[test]
 fn a_learner_does_not_begin_with_a_replaced_vote() {
     let disk = disk();
@@ -75,7 +78,8 @@ fn a_learner_does_not_begin_with_a_replaced_vote() {
     assert_eq!([3, 4, 5].map(first_file), [0, 6, 6].map(log_name));
 }
 
-/// One primary after another proposes the last chosen decree again. The newest of these votes is the accepted one.
+/// One primary after another proposes the last chosen decree again. The newest of these votes is the accepted
+/// one.
 #[test]
 fn the_executed_decree_is_accepted_under_its_last_ballot() {
     let mut records = chain();
@@ -88,8 +92,9 @@ fn the_executed_decree_is_accepted_under_its_last_ballot() {
     }
 }
 
-/// A later primary has proposed the decree of the own checkpoint again, which replaces all votes after it. The first of them comes
-/// back from the checkpoint, as a vote that has not passed. That is safe: it follows a chosen decree, and the promise stays [V7-21].
+/// A later primary has proposed the decree of the own checkpoint again, which replaces all votes after it.
+/// The first of them comes back from the checkpoint, as a vote that has not passed. That is safe: it follows
+/// a chosen decree, and the promise stays [V7-21].
 #[test]
 fn an_own_checkpoint_keeps_its_next_vote_when_that_is_replaced() {
     let disk = disk();
@@ -105,8 +110,8 @@ fn an_own_checkpoint_keeps_its_next_vote_when_that_is_replaced() {
     }
 }
 
-/// A copied checkpoint is ahead of the log, which holds later votes that were replaced. Their files are set aside, because the
-/// next log needs the name.
+/// A copied checkpoint is ahead of the log, which holds later votes that were replaced. Their files are set
+/// aside, because the next log needs the name.
 #[test]
 fn a_checkpoint_ahead_of_replaced_votes_is_continued() {
     let disk = disk();
@@ -123,8 +128,9 @@ fn a_checkpoint_ahead_of_replaced_votes_is_continued() {
     assert!(names(&disk).contains(&"5.log.unreachable".to_owned()), "{:?}", names(&disk));
 }
 
-/// The log holds votes 4 to 6 of a deposed primary, and continues after a copied checkpoint of another history. Without that
-/// checkpoint, nothing says that they were chosen. The start refuses, or repairs the log [V7-21] [PROTO-12].
+/// The log holds votes 4 to 6 of a deposed primary, and continues after a copied checkpoint of another
+/// history. Without that checkpoint, nothing says that they were chosen. The start refuses, or repairs the
+/// log [V7-21] [PROTO-12].
 #[test]
 fn votes_below_an_unusable_copied_checkpoint_are_not_executed() {
     for (copied, next, new_log) in [(6, 7, true), (4, 5, false), (5, 5, false)] {
@@ -159,8 +165,8 @@ pub(super) fn copy_checkpoint(disk: &MemDisk, next: Vote, number: u32) {
     save(&open(disk), new, b"state").unwrap();
 }
 
-/// The directory remembers where a copied checkpoint continued the log, also when an operator deletes that checkpoint. It
-/// forgets that after the log is gone [V7-21].
+/// The directory remembers where a copied checkpoint continued the log, also when an operator deletes that
+/// checkpoint. It forgets that after the log is gone [V7-21].
 #[test]
 fn votes_below_a_deleted_copied_checkpoint_are_not_executed() {
     let disk = disk();
@@ -184,8 +190,8 @@ fn votes_below_a_deleted_copied_checkpoint_are_not_executed() {
     assert_eq!(names(&disk), ["6.codex", "6.copied", "7.log", "journal.log"]);
 }
 
-/// The others have changed the configuration at decree 4. Votes 4 to 6 of the deposed primary mean nothing in the new one,
-/// and no start executes them [V7-21].
+/// The others have changed the configuration at decree 4. Votes 4 to 6 of the deposed primary mean nothing in
+/// the new one, and no start executes them [V7-21].
 #[test]
 fn votes_in_flight_end_with_their_configuration() {
     let next = |decree, configuration, ballot| {
@@ -205,8 +211,8 @@ fn votes_in_flight_end_with_their_configuration() {
     }
 }
 
-/// A crash has left `7.log` empty, and a later primary has replaced vote 5 there. The log of a checkpoint that is copied then needs
-/// the same name. The promise in the old file stays [V7-21].
+/// A crash has left `7.log` empty, and a later primary has replaced vote 5 there. The log of a checkpoint
+/// that is copied then needs the same name. The promise in the old file stays [V7-21].
 #[test]
 fn a_copied_checkpoint_takes_the_name_of_a_log_that_went_back() {
     let disk = disk();
@@ -223,7 +229,8 @@ fn a_copied_checkpoint_takes_the_name_of_a_log_that_went_back() {
     }
 }
 
-/// Only a decision leads from linked votes to others. Without one, a copied checkpoint is missing between them.
+/// Only a decision leads from linked votes to others. Without one, a copied checkpoint is missing between
+/// them.
 #[test]
 fn a_vote_by_the_old_rules_proves_nothing_about_linked_ones() {
     let disk = disk();

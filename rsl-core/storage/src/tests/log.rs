@@ -1,5 +1,5 @@
-//! Log writer and index: what is durable at which time, where votes are found, and that a crash loses nothing that
-//! was synced.
+//! Log writer and index: what is durable at which time, where votes are found, and that a crash loses nothing
+//! that was synced.
 
 use proptest::prelude::*;
 
@@ -64,8 +64,8 @@ fn files_are_their_records() {
     );
 }
 
-/// A flush writes and syncs each file once, and syncs the directory if a file is new. After that everything survives
-/// a power failure [STOR-19] [HARD-50].
+/// A flush writes and syncs each file once, and syncs the directory if a file is new. After that everything
+/// survives a power failure [STOR-19] [HARD-50].
 #[test]
 fn a_flush_is_one_write_and_one_sync() {
     let disk = disk();
@@ -109,8 +109,8 @@ fn a_failed_write_is_final() {
     }
 }
 
-/// The answer to FetchVotes begins in the oldest file with the decree, at the last vote for it. It includes all later
-/// files up to the last durable record [STOR-27] [STOR-28] [WIRE-35] [XFER-3] [HARD-61].
+/// The answer to FetchVotes begins in the oldest file with the decree, at the last vote for it. It includes
+/// all later files up to the last durable record [STOR-27] [STOR-28] [WIRE-35] [XFER-3] [HARD-61].
 #[test]
 fn segments_follow_the_index() {
     let disk = disk();
@@ -139,8 +139,8 @@ fn segments_follow_the_index() {
     assert_eq!(bytes, log(&[vote(3, 2)]));
 }
 
-/// Old logs are removed from the index, but never the newest. A log that is being sent stays readable [STOR-57]
-/// [XFER-42] [HARD-366].
+/// Old logs are removed from the index, but never the newest. A log that is being sent stays
+/// readable [STOR-57] [XFER-42] [HARD-366].
 #[test]
 fn trimming_keeps_what_is_served() {
     let disk = disk();
@@ -164,7 +164,8 @@ fn trimming_keeps_what_is_served() {
     assert_eq!(index.files().len(), 1, "at least one log stays");
 }
 
-/// Chosen votes can be read from the log, the last one of each decree. Damage is an error [XFER-33] [HARD-376].
+/// Chosen votes can be read from the log, the last one of each decree. Damage is an
+/// error [XFER-33] [HARD-376].
 #[test]
 fn votes_are_read_back() {
     let disk = disk();
@@ -201,7 +202,8 @@ fn appending_goes_on_where_the_records_end() {
     }
 }
 
-/// An empty log that a crash left after its creation is used. A log with records is never overwritten [HARD-371].
+/// An empty log that a crash left after its creation is used. A log with records is never
+/// overwritten [HARD-371].
 #[test]
 fn a_log_that_exists_is_not_overwritten() {
     let disk = disk();
@@ -216,8 +218,8 @@ fn a_log_that_exists_is_not_overwritten() {
     assert_eq!(disk.get(&log_name(3)), Some(log(&[vote(3, 9)])));
 }
 
-/// A run of a writer: the sizes of its votes, the number of votes per flush, and the places where it starts a new
-/// log.
+/// A run of a writer: the sizes of its votes, the number of votes per flush, and the places where it starts a
+/// new log.
 fn run() -> impl Strategy<Value = Vec<(Vec<usize>, bool)>> {
     let flush = (proptest::collection::vec(1_usize..3000, 1..4), any::<bool>());
     proptest::collection::vec(flush, 1..6)
@@ -226,9 +228,9 @@ fn run() -> impl Strategy<Value = Vec<(Vec<usize>, bool)>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// After a power failure at any byte of a log write, the log contains a prefix of the records, with all synced
-    /// ones. The next restart continues it, and so does the one after that [STOR-19] [STOR-20] [STOR-22] [HARD-32]
-    /// [HARD-367].
+    /// After a power failure at any byte of a log write, the log contains a prefix of the records, with all
+    /// synced ones. The next restart continues it, and so does the one after
+    /// that [STOR-19] [STOR-20] [STOR-22] [HARD-32] [HARD-367].
     #[test]
     fn a_crash_keeps_everything_synced(run in run(), cut in any::<prop::sample::Index>(), synced in 0_usize..6) {
         let disk = disk();

@@ -1,5 +1,5 @@
-//! After a failed write or sync, the page cache still returns the lost bytes. A restart makes them durable before it
-//! relies on them.
+//! After a failed write or sync, the page cache still returns the lost bytes. A restart makes them durable
+//! before it relies on them.
 
 use super::*;
 
@@ -14,9 +14,9 @@ fn dark(disk: &MemDisk) -> MemDisk {
     disk.after_power_failure(|_, _| 0)
 }
 
-/// Any call of a log write, or of the following start, may fail. The records that the next successful start finds,
-/// and those that it adds, survive a power failure. This holds in an existing and in a new log, also with
-/// preallocated zeroes [HARD-63] [STOR-19].
+/// Any call of a log write, or of the following start, may fail. The records that the next successful start
+/// finds, and those that it adds, survive a power failure. This holds in an existing and in a new log, also
+/// with preallocated zeroes [HARD-63] [STOR-19].
 #[test]
 fn a_restart_proves_what_a_failed_sync_left() {
     for (new_log, zeroes_ahead) in [(None, 0), (Some(Decree(4)), 0), (None, 4096), (Some(Decree(4)), 4096)] {
@@ -65,8 +65,8 @@ fn a_restart_proves_what_a_failed_sync_left() {
     }
 }
 
-/// A restart writes only the end of a log again. Therefore no earlier byte may wait for a sync, and longer records
-/// are synced in pieces [HARD-63].
+/// A restart writes only the end of a log again. Therefore no earlier byte may wait for a sync, and longer
+/// records are synced in pieces [HARD-63].
 #[test]
 fn no_more_is_unsynced_than_a_restart_writes_anew() {
     let disk = disk();
@@ -102,8 +102,8 @@ fn a_failed_write_is_taken_back() {
     assert_eq!(disk.get(&log_name(0)), Some(log(&[vote(0, 1)])));
 }
 
-/// The names of an existing checkpoint and of the promise file may never have been synced. They are synced before the
-/// replica relies on them [HARD-50] [HARD-63].
+/// The names of an existing checkpoint and of the promise file may never have been synced. They are synced
+/// before the replica relies on them [HARD-50] [HARD-63].
 #[test]
 fn names_that_are_there_are_synced() {
     let disk = disk();
@@ -146,8 +146,8 @@ fn a_cut_that_failed_is_made_again() {
     assert_eq!(dark(&disk).get(&log_name(0)), Some(log(&votes(0..=2))));
 }
 
-/// The name of a new directory is durable before files are stored in it, even if the start that created it ended
-/// earlier [STOR-2] [HARD-50].
+/// The name of a new directory is durable before files are stored in it, even if the start that created it
+/// ended earlier [STOR-2] [HARD-50].
 #[test]
 fn the_name_of_a_new_directory_is_synced() {
     let disk = disk();
@@ -176,7 +176,8 @@ fn an_emptied_log_beyond_the_checkpoint_is_set_aside() {
     assert_eq!(Listing::read(&disk, &root()).unwrap().logs, [Decree(4)]);
 }
 
-/// A member that has left the set has an empty newest log. It copies a checkpoint when it is added again [HARD-398].
+/// A member that has left the set has an empty newest log. It copies a checkpoint when it is added
+/// again [HARD-398].
 #[test]
 fn the_clean_up_keeps_the_last_record() {
     let disk = disk();

@@ -1,4 +1,5 @@
-//! A new set from what is left of an old one: which directory is chosen, and what a start makes of the result.
+//! A new set from what is left of an old one: which directory is chosen, and what a start makes of the
+//! result.
 
 use super::linked::{chain, linked};
 use super::*;
@@ -42,7 +43,8 @@ fn decided(vote: &Record) -> Record {
     Record::Decision(Header { payload: 0, checksum: 0, ..*vote.header() })
 }
 
-/// [`chain`], a linked change at decree 7 and its decision, then votes 8 and 9 and another change with its decision.
+/// [`chain`], a linked change at decree 7 and its decision, then votes 8 and 9 and another change with its
+/// decision.
 pub(super) fn two_changes() -> Vec<Record> {
     let mut records = chain();
     let header = Header { payload: 6, ..header(ProtocolVersion::V6, 7, ballot(1)) };
@@ -106,7 +108,8 @@ fn conversion_keeps_the_link_of_a_change() {
     }
 }
 
-/// A copied checkpoint that is ahead of the log, or has none, in a member that is still learning and was once removed.
+/// A copied checkpoint that is ahead of the log, or has none, in a member that is still learning and was once
+/// removed.
 #[test]
 fn a_new_set_inherits_no_loss() {
     for (has_log, in_place) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -204,7 +207,8 @@ fn a_result_with_other_requests_is_refused() {
     }
 }
 
-/// A cut removes no complete record, so the progress file stays true. One that proves more shows a loss [HARD-398].
+/// A cut removes no complete record, so the progress file stays true. One that proves more shows a
+/// loss [HARD-398].
 #[test]
 fn a_cut_hides_no_shortfall() {
     for (chosen, problems) in [(2, 0), (9, 1)] {

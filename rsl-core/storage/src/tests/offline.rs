@@ -1,4 +1,5 @@
-//! Changing files while no replica uses them: truncating and rewriting logs, creating and changing checkpoints.
+//! Changing files while no replica uses them: truncating and rewriting logs, creating and changing
+//! checkpoints.
 
 use std::collections::BTreeMap;
 
@@ -44,8 +45,8 @@ fn logs_are_cut_behind_their_last_record() {
     }
 }
 
-/// A wrong length, or a lost page after a linked vote, makes a record look torn. The votes after it may have been acknowledged
-/// [HARD-374].
+/// A wrong length, or a lost page after a linked vote, makes a record look torn. The votes after it may have
+/// been acknowledged [HARD-374].
 #[test]
 fn complete_records_are_never_cut_off() {
     let mut too_long = log(&votes(0..=3));
@@ -72,9 +73,10 @@ fn a_record_without_its_first_page_is_cut_after_a_linked_vote() {
     }
 }
 
-/// The reconfiguration votes of the named decrees get the new members and keep their cookie and all other fields,
-/// with payload 0 and a correct checksum. Other records stay, and a torn tail is removed. The new file has a
-/// temporary name until it is complete. If a step fails, the log stays unchanged [STOR-74] [HARD-58].
+/// The reconfiguration votes of the named decrees get the new members and keep their cookie and all other
+/// fields, with payload 0 and a correct checksum. Other records stay, and a torn tail is removed. The new
+/// file has a temporary name until it is complete. If a step fails, the log stays
+/// unchanged [STOR-74] [HARD-58].
 #[test]
 fn logged_reconfigurations_get_other_members() {
     let relinquish = VoteContent {
@@ -146,8 +148,8 @@ fn logged_reconfigurations_get_other_members() {
     assert_eq!(disk.get(&log_name(0)), Some(original));
 }
 
-/// A new or changed checkpoint appears only when it is complete. A failure leaves the old file [STOR-71] [HARD-60]
-/// [API-43].
+/// A new or changed checkpoint appears only when it is complete. A failure leaves the old
+/// file [STOR-71] [HARD-60] [API-43].
 #[test]
 fn offline_checkpoints_appear_complete() {
     let fill = &mut |file: &mut CheckpointRewrite| file.write_all(b"state").map_err(RewriteError::from);

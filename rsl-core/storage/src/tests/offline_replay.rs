@@ -1,4 +1,5 @@
-//! Replay mode: it executes decrees up to the requested one, writes nothing, and can save the state as a checkpoint.
+//! Replay mode: it executes decrees up to the requested one, writes nothing, and can save the state as a
+//! checkpoint.
 
 use super::*;
 use crate::types::ProtocolVersion as Version;
@@ -19,9 +20,9 @@ fn replay(disk: &MemDisk, max: u64) -> (Replayed, App) {
     (replayed, app)
 }
 
-/// The replay starts from the newest checkpoint at or below the requested decree and executes up to that decree. It
-/// stops earlier if the logs do not prove more. It executes a decided reconfiguration. A request that asks for a
-/// checkpoint gets none [STOR-66] [STOR-67] [STOR-68] [HARD-382] [XFER-51] [API-58].
+/// The replay starts from the newest checkpoint at or below the requested decree and executes up to that
+/// decree. It stops earlier if the logs do not prove more. It executes a decided reconfiguration. A request
+/// that asks for a checkpoint gets none [STOR-66] [STOR-67] [STOR-68] [HARD-382] [XFER-51] [API-58].
 #[test]
 fn history_is_executed_up_to_a_decree() {
     let disk = disk();
@@ -54,8 +55,9 @@ fn history_is_executed_up_to_a_decree() {
     assert!(disk.get(&path("5.codex")).is_none());
 }
 
-/// The checkpoint has the given number and the state. It contains the newest vote with the next decree and a correct
-/// checksum. Its layout is that of the vote's version, also after a reconfiguration [STOR-69] [STOR-70] [HARD-43].
+/// The checkpoint has the given number and the state. It contains the newest vote with the next decree and a
+/// correct checksum. Its layout is that of the vote's version, also after a
+/// reconfiguration [STOR-69] [STOR-70] [HARD-43].
 #[test]
 fn a_replayed_state_becomes_a_checkpoint() {
     let out = path("out");
@@ -136,8 +138,8 @@ impl Disk for ReadOnly {
     }
 }
 
-/// Replay works on read-only media, even with a torn tail. It opens files for reading and takes no lock [HARD-550]
-/// [HARD-382].
+/// Replay works on read-only media, even with a torn tail. It opens files for reading and takes no
+/// lock [HARD-550] [HARD-382].
 #[test]
 fn reading_is_all_it_needs() {
     let disk = disk();

@@ -52,8 +52,8 @@ fn files() {
     assert_eq!(OsDisk.remove(&other).unwrap_err().kind(), ErrorKind::NotFound);
 }
 
-/// Writing the end of a file again changes neither its bytes nor its size nor its modification time, from any offset
-/// [HARD-63] [XFER-32].
+/// Writing the end of a file again changes neither its bytes nor its size nor its modification time, from any
+/// offset [HARD-63] [XFER-32].
 #[test]
 fn rewriting_changes_nothing() {
     let scratch = tempfile::tempdir().unwrap();
@@ -73,8 +73,8 @@ fn rewriting_changes_nothing() {
     }
 }
 
-/// If a file cannot be examined, the error names it, and the file does not count as missing. Examples are a dangling
-/// link and a circular link. The lock of an editor is such a link and is ignored [HARD-64].
+/// If a file cannot be examined, the error names it, and the file does not count as missing. Examples are a
+/// dangling link and a circular link. The lock of an editor is such a link and is ignored [HARD-64].
 #[cfg(unix)]
 #[test]
 fn what_cannot_be_examined_is_an_error() {
@@ -127,8 +127,8 @@ fn files_may_vanish_while_listed() {
     });
 }
 
-/// Some file systems, such as `/proc`, cannot sync directories, and are used anyway. A file that cannot be synced is
-/// an error [HARD-50].
+/// Some file systems, such as `/proc`, cannot sync directories, and are used anyway. A file that cannot be
+/// synced is an error [HARD-50].
 #[cfg(target_os = "linux")]
 #[test]
 fn only_directories_may_lack_a_sync() {
@@ -148,8 +148,8 @@ fn text(mut file: std::fs::File) -> String {
     text
 }
 
-/// An open file can be renamed, and it can be deleted while another thread reads it, as the learn server does. The
-/// reader can continue [STOR-58] [HARD-366].
+/// An open file can be renamed, and it can be deleted while another thread reads it, as the learn server
+/// does. The reader can continue [STOR-58] [HARD-366].
 #[test]
 fn files_in_use_can_be_renamed_and_deleted() {
     let scratch = tempfile::tempdir().unwrap();
@@ -168,8 +168,8 @@ fn files_in_use_can_be_renamed_and_deleted() {
     assert_eq!(OsDisk.open(&served, OpenMode::Read).map(|_| ()).unwrap_err().kind(), ErrorKind::NotFound);
 }
 
-/// A file can be replaced while another thread reads it. Windows supports this since Windows 10 (1607), Wine does
-/// not: there a damaged checkpoint is replaced after its last reader has closed it [HARD-366].
+/// A file can be replaced while another thread reads it. Windows supports this since Windows 10 (1607), Wine
+/// does not: there a damaged checkpoint is replaced after its last reader has closed it [HARD-366].
 #[cfg(unix)]
 #[test]
 fn a_file_being_read_can_be_replaced() {
@@ -185,8 +185,8 @@ fn a_file_being_read_can_be_replaced() {
     );
 }
 
-/// The replica uses the system's page cache, so writes need not match the sectors of a device. Any offset and length
-/// works [HARD-520].
+/// The replica uses the system's page cache, so writes need not match the sectors of a device. Any offset and
+/// length works [HARD-520].
 #[cfg(target_os = "linux")]
 #[test]
 fn no_sector_size_is_asked_for() {
@@ -230,8 +230,8 @@ fn the_lock_names_its_holder() {
     Directory::open(disk, scratch.path()).unwrap();
 }
 
-/// A replica's files on a real file system: restore, append, start a new log, save a checkpoint, restore again
-/// [STOR-19] [STOR-22] [STOR-59].
+/// A replica's files on a real file system: restore, append, start a new log, save a checkpoint, restore
+/// again [STOR-19] [STOR-22] [STOR-59].
 #[test]
 fn a_replica_restarts_on_real_files() {
     let scratch = tempfile::tempdir().unwrap();
@@ -263,8 +263,8 @@ fn a_replica_restarts_on_real_files() {
     assert_eq!(names, ["3.codex", "3.log", "Temp", "defunct.txt", "rsl.lock", "rsl.owner"]);
 }
 
-/// The directory is free as soon as the lock is released [DEC-26]. This holds even if another thread is starting
-/// a child process, which has every file open until it runs its own program.
+/// The directory is free as soon as the lock is released [DEC-26]. This holds even if another thread is
+/// starting a child process, which has every file open until it runs its own program.
 #[cfg(unix)]
 #[test]
 fn a_lock_ends_although_children_are_started() {
@@ -284,7 +284,8 @@ fn a_lock_ends_although_children_are_started() {
     });
 }
 
-/// Writes past the cache and through it share blocks, which a reader has cached in between. Direct I/O refuses odd lengths.
+/// Writes past the cache and through it share blocks, which a reader has cached in between. Direct I/O
+/// refuses odd lengths.
 #[test]
 fn uncached_writes_are_read_back() {
     let dir = tempfile::tempdir().unwrap();

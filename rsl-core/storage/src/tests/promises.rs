@@ -8,8 +8,8 @@ fn promised(disk: &MemDisk) -> Ballot {
     start(disk).0.unwrap().recovered.promised
 }
 
-/// A `0.log` that contains only Prepare 0 and Vote 0: both are restored, and the vote is not executed. Legacy forgets
-/// them [HARD-39] [HARD-369].
+/// A `0.log` that contains only Prepare 0 and Vote 0: both are restored, and the vote is not executed. Legacy
+/// forgets them [HARD-39] [HARD-369].
 #[test]
 fn decree_zero_is_not_skipped() {
     let disk = disk();
@@ -23,8 +23,8 @@ fn decree_zero_is_not_skipped() {
     assert_eq!(app.executed, [0; 0]);
 }
 
-/// Without a checkpoint, `0.log` is read even if `1.log` would be enough, because a learned vote may have a ballot
-/// below an earlier promise [HARD-39].
+/// Without a checkpoint, `0.log` is read even if `1.log` would be enough, because a learned vote may have a
+/// ballot below an earlier promise [HARD-39].
 #[test]
 fn the_first_log_is_always_read_without_checkpoint() {
     let disk = disk();
@@ -33,8 +33,8 @@ fn the_first_log_is_always_read_without_checkpoint() {
     assert_eq!(promised(&disk), ballot(5));
 }
 
-/// Records at or below the executed decree count for the promise, whether they are above the checkpoint's ballot or
-/// not. Legacy crashes on them at every start [HARD-368].
+/// Records at or below the executed decree count for the promise, whether they are above the checkpoint's
+/// ballot or not. Legacy crashes on them at every start [HARD-368].
 #[test]
 fn skipped_records_raise_the_promise() {
     let disk = disk();
@@ -48,8 +48,9 @@ fn skipped_records_raise_the_promise() {
     assert_eq!(recovered.accepted.decree(), Decree(4), "the checkpoint's next vote");
 }
 
-/// If a checkpoint is ahead of all logs, the restart creates a log and stores a promise from the old logs there as a
-/// Prepare. It never empties an existing log. Legacy loses the promise at the second start [HARD-40] [HARD-371].
+/// If a checkpoint is ahead of all logs, the restart creates a log and stores a promise from the old logs
+/// there as a Prepare. It never empties an existing log. Legacy loses the promise at the second
+/// start [HARD-40] [HARD-371].
 #[test]
 fn promises_move_into_the_new_log() {
     let disk = disk();
@@ -75,8 +76,8 @@ fn promises_move_into_the_new_log() {
     assert_eq!(disk.get(&log_name(1)).unwrap().len(), 1024);
 }
 
-/// The Prepare follows the next vote, if that is written. It is written only if the checkpoint does not contain the
-/// promise [HARD-40].
+/// The Prepare follows the next vote, if that is written. It is written only if the checkpoint does not
+/// contain the promise [HARD-40].
 #[test]
 fn the_prepare_follows_the_next_vote() {
     let disk = disk();
@@ -97,8 +98,8 @@ fn prepare_from(id: u32) -> Record {
     prepare(4, id)
 }
 
-/// A checkpoint of version 1 or 2 has no field for the promise. The promise is stored in a separate file, and no
-/// record replaces it [HARD-41] [HARD-370].
+/// A checkpoint of version 1 or 2 has no field for the promise. The promise is stored in a separate file, and
+/// no record replaces it [HARD-41] [HARD-370].
 #[test]
 fn old_checkpoints_leave_the_promise_to_a_file() {
     for version in [ProtocolVersion::V1, ProtocolVersion::V2] {
@@ -119,8 +120,8 @@ fn old_checkpoints_leave_the_promise_to_a_file() {
     }
 }
 
-/// The promise in the file never decreases. A damaged file makes the start fail, because a promise would be lost
-/// [HARD-41].
+/// The promise in the file never decreases. A damaged file makes the start fail, because a promise would be
+/// lost [HARD-41].
 #[test]
 fn the_promise_file() {
     let disk = disk();
@@ -140,8 +141,8 @@ fn the_promise_file() {
     assert!(!FileName::parse(PROMISE_FILE).is_some_and(|_| true), "matches neither pattern");
 }
 
-/// A legacy restart after a bootstrap left an empty `1.log`. The promise in `0.log`, which legacy has forgotten,
-/// counts [HARD-371].
+/// A legacy restart after a bootstrap left an empty `1.log`. The promise in `0.log`, which legacy has
+/// forgotten, counts [HARD-371].
 #[test]
 fn an_empty_log_hides_no_promise() {
     let disk = disk();
@@ -159,9 +160,9 @@ fn an_empty_log_hides_no_promise() {
     assert_eq!(promised(&disk), ballot(3));
 }
 
-/// A checkpoint that was copied for the application is ahead of the log. A Prepare that is logged later for an
-/// earlier decree counts. It still counts when the logs have continued after the checkpoint, and when its log is
-/// deleted later [HARD-368] [PROTO-14].
+/// A checkpoint that was copied for the application is ahead of the log. A Prepare that is logged later for
+/// an earlier decree counts. It still counts when the logs have continued after the checkpoint, and when its
+/// log is deleted later [HARD-368] [PROTO-14].
 #[test]
 fn a_promise_before_a_copied_checkpoint_counts() {
     let start_with = |saver: &str| {
@@ -193,9 +194,9 @@ fn with_gap() -> MemDisk {
     disk
 }
 
-/// If an unusable newer checkpoint covers a gap, the history ends before the gap. The replica starts with the older
-/// state, keeps every promise, and knows what it must learn again. It remembers both at every further start
-/// [HARD-374].
+/// If an unusable newer checkpoint covers a gap, the history ends before the gap. The replica starts with the
+/// older state, keeps every promise, and knows what it must learn again. It remembers both at every further
+/// start [HARD-374].
 #[test]
 fn an_unusable_checkpoint_over_a_gap() {
     let disk = with_gap();
@@ -237,8 +238,9 @@ fn a_damaged_length_behind_a_checkpoint() {
     }
 }
 
-/// A length that extends beyond the file looks like a torn tail, but the votes after that record were acknowledged.
-/// The replica remembers their ballots and that it must learn them again [HARD-34] [HARD-37] [HARD-374].
+/// A length that extends beyond the file looks like a torn tail, but the votes after that record were
+/// acknowledged. The replica remembers their ballots and that it must learn them
+/// again [HARD-34] [HARD-37] [HARD-374].
 #[test]
 fn a_damaged_length_before_whole_records() {
     let with = |records: &[Record]| {
@@ -283,8 +285,8 @@ fn a_damaged_length_before_whole_records() {
     }
 }
 
-/// The damaged record may have been a promise that only a Decision follows. Or its first page belongs to another
-/// record, and nothing tells what it was [HARD-374] [PROTO-14].
+/// The damaged record may have been a promise that only a Decision follows. Or its first page belongs to
+/// another record, and nothing tells what it was [HARD-374] [PROTO-14].
 #[test]
 fn a_damaged_record_is_believed_where_it_fits() {
     let with = |damaged: &[Record], behind: &[Record]| {
@@ -315,8 +317,8 @@ fn a_damaged_record_is_believed_where_it_fits() {
     assert_eq!(with(&[vote(3, 4)], &[]), (ballot(1), None), "a torn tail is no more than that");
 }
 
-/// A damaged length that ends exactly at the end of the file makes the following votes part of the damaged record. It
-/// does not count as the last record, and the votes are not forgotten [HARD-34] [HARD-374].
+/// A damaged length that ends exactly at the end of the file makes the following votes part of the damaged
+/// record. It does not count as the last record, and the votes are not forgotten [HARD-34] [HARD-374].
 #[test]
 fn a_damaged_length_over_whole_records() {
     let disk = disk();
@@ -333,8 +335,8 @@ fn a_damaged_length_over_whole_records() {
     }
 }
 
-/// The promise in a checkpoint counts even if its state cannot be loaded, because a copied checkpoint may contain a
-/// promise that no log contains [PROTO-14].
+/// The promise in a checkpoint counts even if its state cannot be loaded, because a copied checkpoint may
+/// contain a promise that no log contains [PROTO-14].
 #[test]
 fn an_unusable_checkpoint_keeps_its_promise() {
     let disk = disk();
@@ -370,8 +372,8 @@ fn change(decree: u64) -> Record {
     reconfiguration(decree, 4, members(2))
 }
 
-/// A Decision after the gap raises the promise, and also that of the checkpoint that covers the gap [HARD-374]
-/// [PROTO-14] [PROTO-73].
+/// A Decision after the gap raises the promise, and also that of the checkpoint that covers the
+/// gap [HARD-374] [PROTO-14] [PROTO-73].
 #[test]
 fn a_decision_behind_a_gap_raises_the_promise() {
     let start_with = |records: &[Record], has_header: bool| {
@@ -398,8 +400,8 @@ fn a_decision_behind_a_gap_raises_the_promise() {
     assert_eq!(start_with(&records, true), (ballot(8), Some(Position::new(Decree(13), ballot(8)))));
 }
 
-/// The records after the gap must be in order too. A second gap needs another checkpoint that covers it [HARD-375]
-/// [STOR-17] [STOR-18].
+/// The records after the gap must be in order too. A second gap needs another checkpoint that covers
+/// it [HARD-375] [STOR-17] [STOR-18].
 #[test]
 fn behind_a_gap_the_order_is_demanded() {
     let refused = |records: &[Record], later: &[Record]| {
@@ -465,8 +467,8 @@ fn other_gaps_fail_the_start() {
     assert!(matches!(*error.reason, RestoreReason::Gap { .. }), "8.codex does not reach decree 10: {error}");
 }
 
-/// A process dies between a write and its sync. The next process reads the record and reports it to others, so a
-/// later power failure must not remove the record or the name of its file [STOR-19] [HARD-50].
+/// A process dies between a write and its sync. The next process reads the record and reports it to others,
+/// so a later power failure must not remove the record or the name of its file [STOR-19] [HARD-50].
 #[test]
 fn what_a_start_has_read_is_durable() {
     let disk = disk();
@@ -479,8 +481,8 @@ fn what_a_start_has_read_is_durable() {
     assert_eq!(disk.get(&name), Some(log(&[vote(0, 1), vote(1, 1), prepare(1, 7)])));
 }
 
-/// A crash leaves the new log empty or with a part of its first record. The promise that should have been written
-/// there is not lost [HARD-40] [HARD-371].
+/// A crash leaves the new log empty or with a part of its first record. The promise that should have been
+/// written there is not lost [HARD-40] [HARD-371].
 #[test]
 fn promises_survive_a_crash_of_the_move() {
     let prepared = || {
@@ -515,8 +517,8 @@ fn start_or_fail(disk: &MemDisk) -> bool {
     restore(&directory, &settings(), &mut App::default()).is_ok()
 }
 
-/// A member that returns without its history has a mark. The mark survives restarts, learned records and other
-/// promises, and it can be removed separately [HARD-395].
+/// A member that returns without its history has a mark. The mark survives restarts, learned records and
+/// other promises, and it can be removed separately [HARD-395].
 #[test]
 fn the_mark_of_a_return() {
     let disk = disk();
@@ -539,8 +541,9 @@ fn the_mark_of_a_return() {
     assert_eq!(relearn(), gap, "another reason to learn stays");
 }
 
-/// [HARD-395]: an operator deletes the log files to free space. What was accepted since the checkpoint is unknown then, and the
-/// directory says so before a new log makes it look complete, whenever a start ends on the way.
+/// [HARD-395]: an operator deletes the log files to free space. What was accepted since the checkpoint is
+/// unknown then, and the directory says so before a new log makes it look complete, whenever a start ends on
+/// the way.
 #[test]
 fn a_checkpoint_without_logs_says_too_little() {
     let learn = |disk: &MemDisk| restore_or_learn(&open(disk), &settings(), &mut App::default());

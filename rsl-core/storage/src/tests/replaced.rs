@@ -1,5 +1,5 @@
-//! A log still holds the votes of a deposed primary that later ones have replaced. No misplaced page makes a restart execute
-//! them [V7-21] [PROTO-12].
+//! A log still holds the votes of a deposed primary that later ones have replaced. No misplaced page makes a
+//! restart execute them [V7-21] [PROTO-12].
 
 use super::*;
 use crate::wire::Link;
@@ -21,7 +21,8 @@ fn in_flight() -> Vec<Record> {
     records
 }
 
-/// Primary 2 replaces those with 3 to 10, and has `window` of them in flight. The first is written `copies` times.
+/// Primary 2 replaces those with 3 to 10, and has `window` of them in flight. The first is written `copies`
+/// times.
 fn replaced(window: u64, copies: usize) -> Vec<Record> {
     let mut records = in_flight();
     records.extend(vec![after(&records[2], 2, 2); copies]);
@@ -35,7 +36,8 @@ fn has_diverged(app: &App) -> bool {
     String::from_utf8_lossy(&app.state).contains("<1>")
 }
 
-/// A record that was refused has replaced nothing: every vote up to the accepted one is in the index, and executed or waiting.
+/// A record that was refused has replaced nothing: every vote up to the accepted one is in the index, and
+/// executed or waiting.
 fn assert_whole(restored: &Restored, app: &App, case: &str) {
     let accepted = restored.recovered.accepted.decree();
     let indexed = restored.log.index().files().iter().rev().find_map(|file| file.votes);
@@ -45,8 +47,8 @@ fn assert_whole(restored: &Restored, app: &App, case: &str) {
     assert!(before.eq(1..accepted.0), "{case}");
 }
 
-/// Every record lands on every vote of another decree. Earlier releases wrote the first replacing vote once: their logs are safe
-/// as long as that record is there.
+/// Every record lands on every vote of another decree. Earlier releases wrote the first replacing vote once:
+/// their logs are safe as long as that record is there.
 #[test]
 fn no_misplaced_page_brings_replaced_votes_back() {
     for (window, copies) in [(1, 2), (3, 2), (1, 1), (3, 1)] {

@@ -59,8 +59,9 @@ fn kind(notes: &[Note]) -> Tolerated {
     }
 }
 
-/// What may follow five records. A tolerated tail is removed durably before anything is appended [HARD-32] [HARD-367]
-/// [STOR-22] [STOR-11] [STOR-12] [STOR-20] [STOR-29] [STOR-30] [XFER-47] [HARD-33] [HARD-34].
+/// What may follow five records. A tolerated tail is removed durably before anything is
+/// appended [HARD-32] [HARD-367] [STOR-22] [STOR-11] [STOR-12] [STOR-20]
+/// [STOR-29] [STOR-30] [XFER-47] [HARD-33] [HARD-34].
 #[test]
 fn tails_are_tolerated_as_in_the_table() {
     use Tolerated::{Damaged, Partial, Silently, Torn};
@@ -196,8 +197,8 @@ fn torn_records_inside_the_history() {
     assert_eq!(disk.get(&log_name(0)).unwrap().len(), 1536);
 }
 
-/// Records that no replica writes make the start fail. The error names file and offset [STOR-15] [STOR-17] [STOR-18]
-/// [HARD-36] [HARD-375].
+/// Records that no replica writes make the start fail. The error names file and
+/// offset [STOR-15] [STOR-17] [STOR-18] [HARD-36] [HARD-375].
 #[test]
 fn inconsistent_records_fail_the_start() {
     let empty = Record::Vote(empty_vote(ProtocolVersion::V4, 1, Ballot::EMPTY));
@@ -228,8 +229,9 @@ fn inconsistent_records_fail_the_start() {
     }
 }
 
-/// A later log that only repeats older votes changes nothing, as in legacy. New records are not appended after these
-/// votes, so that both libraries can start again. A log with a new vote is not a repetition [STOR-59] [STOR-83].
+/// A later log that only repeats older votes changes nothing, as in legacy. New records are not appended
+/// after these votes, so that both libraries can start again. A log with a new vote is not a
+/// repetition [STOR-59] [STOR-83].
 #[test]
 fn a_log_that_repeats_others_is_set_aside() {
     for repeated in [0..=2, 2..=4] {
@@ -365,8 +367,8 @@ fn a_renamed_checkpoint_is_not_believed() {
     assert!(matches!(restored.notes[..], [Note::CheckpointSkipped { decree: Decree(4), .. }]));
 }
 
-/// A checkpoint is ahead of a log that has the name of its next vote. The log is continued only if the vote can
-/// follow its records, and it is never emptied [HARD-371] [HARD-375].
+/// A checkpoint is ahead of a log that has the name of its next vote. The log is continued only if the vote
+/// can follow its records, and it is never emptied [HARD-371] [HARD-375].
 #[test]
 fn a_log_that_cannot_go_on_fails_the_start() {
     let fitting = disk();
@@ -397,8 +399,8 @@ fn a_checkpoint_of_the_last_decree_is_refused() {
     assert!(matches!(*start(&disk).0.unwrap_err().reason, RestoreReason::Irreplaceable { .. }));
 }
 
-/// After reconfiguration vote 4 and decision 4, decree 4 is executed, the configuration number increases by one, and
-/// a placeholder for decree 5 is accepted [STOR-59].
+/// After reconfiguration vote 4 and decision 4, decree 4 is executed, the configuration number increases by
+/// one, and a placeholder for decree 5 is accepted [STOR-59].
 #[test]
 fn a_decision_changes_the_configuration() {
     let disk = disk();
@@ -422,8 +424,8 @@ fn a_decision_changes_the_configuration() {
     assert_eq!(started(&disk), (4, 5, ballot(7)));
 }
 
-/// A next vote with the empty ballot after a reconfiguration is accepted, and the new log starts empty. The same
-/// holds for the checkpoint of a bootstrap, which contains no state [STOR-59] [STOR-52] [XFER-43].
+/// A next vote with the empty ballot after a reconfiguration is accepted, and the new log starts empty. The
+/// same holds for the checkpoint of a bootstrap, which contains no state [STOR-59] [STOR-52] [XFER-43].
 #[test]
 fn checkpoints_whose_next_vote_has_no_ballot() {
     let bootstrapped = disk();
@@ -439,7 +441,8 @@ fn checkpoints_whose_next_vote_has_no_ballot() {
     assert_eq!(bootstrapped.get(&log_name(1)), Some(vec![]));
 }
 
-/// The members come from the files, otherwise from the caller. A used replica needs them [STOR-64] [PROTO-165].
+/// The members come from the files, otherwise from the caller. A used replica needs
+/// them [STOR-64] [PROTO-165].
 #[test]
 fn members_must_be_known() {
     let settings = RestoreSettings { initial_members: None, ..settings() };
@@ -458,7 +461,8 @@ fn members_must_be_known() {
     assert_eq!(restored.recovered.state_configuration.members, members(3));
 }
 
-/// The configured version is in force, whatever the files contain. The placeholder shows it [STOR-65] [XFER-49].
+/// The configured version is in force, whatever the files contain. The placeholder shows
+/// it [STOR-65] [XFER-49].
 #[test]
 fn the_configured_version_is_in_force() {
     let disk = disk();
@@ -468,7 +472,8 @@ fn the_configured_version_is_in_force() {
     assert_eq!(recovered.accepted.version(), ProtocolVersion::V6);
 }
 
-/// Files of versions 1 and 2 contain no configuration, so that of the caller stays in force [STOR-38] [XFER-50].
+/// Files of versions 1 and 2 contain no configuration, so that of the caller stays in
+/// force [STOR-38] [XFER-50].
 #[test]
 fn old_checkpoints_leave_the_configuration_to_the_caller() {
     let disk = disk();
@@ -483,7 +488,8 @@ fn old_checkpoints_leave_the_configuration_to_the_caller() {
     assert_eq!(recovered.state_configuration.members, members(3));
 }
 
-/// A replayed request may ask for a checkpoint. It is saved at that decree with the next vote from the log [XFER-46].
+/// A replayed request may ask for a checkpoint. It is saved at that decree with the next vote from the
+/// log [XFER-46].
 #[test]
 fn checkpoints_are_saved_while_replaying() {
     let asking = disk();

@@ -1,4 +1,5 @@
-//! A new set from a backup and the logs after it: what it executes, what is refused, and its identity [V7-45].
+//! A new set from a backup and the logs after it: what it executes, what is refused, and its
+//! identity [V7-45].
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -180,8 +181,8 @@ fn only_chosen_votes_are_taken() {
     assert_eq!(state(&source(&records, &records[4], "3"), Until::End).as_deref(), Ok("3 other"));
 }
 
-/// The member has copied the checkpoint of decree 6 over the votes of a deposed primary. An earlier release has left no mark, and has
-/// deleted that checkpoint since [V7-21].
+/// The member has copied the checkpoint of decree 6 over the votes of a deposed primary. An earlier release
+/// has left no mark, and has deleted that checkpoint since [V7-21].
 #[test]
 fn votes_below_a_copied_checkpoint_are_not_taken() {
     for witness in ["6.copied", "8.codex"] {

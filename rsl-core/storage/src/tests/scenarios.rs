@@ -19,8 +19,8 @@ fn at(decree: u64, id: u32) -> Position {
     Position::new(Decree(decree), ballot(id))
 }
 
-/// The log ends cleanly, with zeroes, with half a record, or with a repeated last decree. The accepted votes and
-/// promises are restored, and the last vote is not executed [SCN-40].
+/// The log ends cleanly, with zeroes, with half a record, or with a repeated last decree. The accepted votes
+/// and promises are restored, and the last vote is not executed [SCN-40].
 #[test]
 fn what_the_end_of_a_log_may_look_like() {
     let whole = log(&[vote(0, 1), vote(1, 1), prepare(1, 2), vote(1, 2), vote(2, 2)]);
@@ -38,8 +38,8 @@ fn what_the_end_of_a_log_may_look_like() {
     assert_eq!(started(&disk), (1, at(2, 3), ballot(3)));
 }
 
-/// The newest checkpoint is damaged, or the application rejects two states. The next older checkpoint is used, and
-/// finally the initial state. The start fails only if none can be used [SCN-40].
+/// The newest checkpoint is damaged, or the application rejects two states. The next older checkpoint is
+/// used, and finally the initial state. The start fails only if none can be used [SCN-40].
 #[test]
 fn what_checkpoints_may_look_like() {
     let with_checkpoints = || {
@@ -134,8 +134,8 @@ fn prepare_of(decree: u64, id: u32) -> Message {
     Message::Prepare(Prepare { header, cookie: PrimaryCookie::new() })
 }
 
-/// A replica that started from a member list promised or accepted at decree 0 and is restarted. It still knows both,
-/// and refuses a lower ballot [SCN-54] [HARD-369].
+/// A replica that started from a member list promised or accepted at decree 0 and is restarted. It still
+/// knows both, and refuses a lower ballot [SCN-54] [HARD-369].
 #[test]
 fn decree_zero_survives_a_restart() {
     for (records, accepted, promise) in [
@@ -154,8 +154,8 @@ fn decree_zero_survives_a_restart() {
     }
 }
 
-/// A bootstrapped replica promised a ballot at decree 1, and no vote followed. It still knows the promise after two
-/// restarts [SCN-55] [HARD-371].
+/// A bootstrapped replica promised a ballot at decree 1, and no vote followed. It still knows the promise
+/// after two restarts [SCN-55] [HARD-371].
 #[test]
 fn a_promise_after_bootstrap_survives_restarts() {
     let disk = disk();
@@ -175,8 +175,8 @@ fn a_promise_after_bootstrap_survives_restarts() {
     }
 }
 
-/// A replica crashes during a vote of several pages, appends shorter records and restarts. The log contains exactly
-/// the appended records and nothing of the torn vote [SCN-56] [HARD-367].
+/// A replica crashes during a vote of several pages, appends shorter records and restarts. The log contains
+/// exactly the appended records and nothing of the torn vote [SCN-56] [HARD-367].
 #[test]
 fn shorter_votes_after_a_torn_one() {
     let torn = log(&[big_vote(3, 1, 20_000)]);
@@ -199,8 +199,8 @@ fn shorter_votes_after_a_torn_one() {
     }
 }
 
-/// A replica copied a checkpoint through the API and continues its log, where a Prepare below the checkpoint follows.
-/// It restarts and keeps the promise [SCN-57] [HARD-368].
+/// A replica copied a checkpoint through the API and continues its log, where a Prepare below the checkpoint
+/// follows. It restarts and keeps the promise [SCN-57] [HARD-368].
 #[test]
 fn a_promise_below_a_copied_checkpoint() {
     let source = disk();

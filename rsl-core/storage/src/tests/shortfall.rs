@@ -23,7 +23,8 @@ fn flip(disk: &MemDisk, file: &Path, offset: usize) {
     disk.put(file, &bytes);
 }
 
-/// A log that is shorter than it was shows, and so does a missing newest one. A torn last record does not [HARD-398].
+/// A log that is shorter than it was shows, and so does a missing newest one. A torn last record does
+/// not [HARD-398].
 #[test]
 fn a_shortfall_shows() {
     for (held, newest_log, is_lost) in [(8, 0, false), (7, 0, false), (6, 0, true), (7, 8, true)] {
@@ -85,7 +86,8 @@ fn a_damaged_progress_file_shows_no_loss() {
     }
 }
 
-/// The records after damage prove what was chosen. They name the newest vote unless the damage reaches the end [HARD-395].
+/// The records after damage prove what was chosen. They name the newest vote unless the damage reaches the
+/// end [HARD-395].
 #[test]
 fn records_after_damage_prove_a_history() {
     for (damaged, chosen, newest) in [(&[3][..], 8, Some(9)), (&[3, 6], 8, Some(9)), (&[3, 9], 7, None)] {

@@ -1,4 +1,5 @@
-//! What a start makes of this library's files after another program or an operator has had the directory [V7-48].
+//! What a start makes of this library's files after another program or an operator has had the
+//! directory [V7-48].
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -165,7 +166,8 @@ fn a_made_checkpoint_is_the_operators_word_once() {
     assert_eq!(receiver.take_over().unwrap(), []);
 }
 
-/// The legacy program has replaced the history under no higher ballot, and has saved a checkpoint of the same decree.
+/// The legacy program has replaced the history under no higher ballot, and has saved a checkpoint of the same
+/// decree.
 #[test]
 fn beside_legacy_members_the_hashes_are_bound_to_their_checkpoint() {
     for is_provisional in [true, false] {

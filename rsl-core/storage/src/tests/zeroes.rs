@@ -27,8 +27,8 @@ fn file(disk: &MemDisk, name: u64) -> Vec<u8> {
     disk.get(&log_name(name)).unwrap()
 }
 
-/// Zeroes follow the records [DEC-20], but the index does not serve them. There are none in older logs, and none
-/// after the end of the replica [STOR-10] [HARD-61].
+/// Zeroes follow the records [DEC-20], but the index does not serve them. There are none in older logs, and
+/// none after the end of the replica [STOR-10] [HARD-61].
 #[test]
 fn files_are_cut_when_they_are_left() {
     let disk = disk();
@@ -69,8 +69,8 @@ fn a_killed_replica_leaves_zeroes() {
     }
 }
 
-/// Each record is written alone, so a record after a torn one proves damage. A flush of three records needs three
-/// writes and three syncs, and one more write if zeroes are needed.
+/// Each record is written alone, so a record after a torn one proves damage. A flush of three records needs
+/// three writes and three syncs, and one more write if zeroes are needed.
 #[test]
 fn one_record_at_a_time() {
     let disk = disk();
@@ -84,7 +84,8 @@ fn one_record_at_a_time() {
     assert_eq!(disk.changes(), before + 6 + 13);
 }
 
-/// Many records share a sync. The zeroes are gone before that, durably, and return when single records follow.
+/// Many records share a sync. The zeroes are gone before that, durably, and return when single records
+/// follow.
 #[test]
 fn many_records_are_appended_together() {
     let disk = disk();
@@ -106,7 +107,8 @@ fn many_records_are_appended_together() {
     assert_eq!(file(&disk, 0).len(), 296 * 512 + STAGGERED);
 }
 
-/// A linked vote in a file shuts legacy replicas out, and tells the restart of the zeroes without any setting.
+/// A linked vote in a file shuts legacy replicas out, and tells the restart of the zeroes without any
+/// setting.
 #[test]
 fn zeroes_follow_a_linked_vote() {
     let disk = disk();
@@ -131,8 +133,8 @@ fn zeroes_follow_a_linked_vote() {
 }
 
 /// After a power failure during a write, any pages of the record may survive. An incomplete record was never
-/// acknowledged, so it is dropped. The replica participates at once, because after a power failure of all replicas no
-/// member may have the record [PROTO-14] [HARD-34].
+/// acknowledged, so it is dropped. The replica participates at once, because after a power failure of all
+/// replicas no member may have the record [PROTO-14] [HARD-34].
 #[test]
 fn any_pages_of_a_torn_record_may_survive() {
     let torn = big_vote(3, 1, 2000);
@@ -163,8 +165,8 @@ fn any_pages_of_a_torn_record_may_survive() {
     }
 }
 
-/// Complete records after a missing page were durable, and so was the missing record. It may have been a promise
-/// above all later ones, so the start fails, with and without zeroes [STOR-30] [PROTO-14].
+/// Complete records after a missing page were durable, and so was the missing record. It may have been a
+/// promise above all later ones, so the start fails, with and without zeroes [STOR-30] [PROTO-14].
 #[test]
 fn a_missing_page_before_whole_records_is_a_damage() {
     let disk = disk();
@@ -198,7 +200,8 @@ fn members_write_their_zeroes_at_different_entries() {
     assert_eq!(std::collections::BTreeSet::from_iter(&all).len(), all.len());
 }
 
-/// Each write that needs new zeroes is slow. With short records those are rare, and with longer ones they stay short.
+/// Each write that needs new zeroes is slow. With short records those are rare, and with longer ones they
+/// stay short.
 #[test]
 fn short_records_rarely_wait_for_zeroes() {
     let usual = crate::Preallocation::ZEROES as u64;

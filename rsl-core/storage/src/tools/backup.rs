@@ -1,5 +1,5 @@
-//! `rsl backup` writes a backup, which is a checkpoint file with an arbitrary name. A new backup replaces the old one only after it is
-//! verified and durable.
+//! `rsl backup` writes a backup, which is a checkpoint file with an arbitrary name. A new backup replaces the
+//! old one only after it is verified and durable.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -71,8 +71,8 @@ impl BackupFile<'_> {
         })
     }
 
-    /// Writes a backup of the application's state after `decree`. The backup's header gets the configuration number `number` and the member
-    /// list `members`.
+    /// Writes a backup of the application's state after `decree`. The backup's header gets the configuration
+    /// number `number` and the member list `members`.
     ///
     /// # Errors
     /// Like [`write_checkpoint`](Self::write_checkpoint).
@@ -117,8 +117,8 @@ impl BackupFile<'_> {
         })
     }
 
-    /// Writes a temporary file, verifies it, and renames it to the backup's path. `write` must fill and sync the file. Returns the decree
-    /// of the backup.
+    /// Writes a temporary file, verifies it, and renames it to the backup's path. `write` must fill and sync
+    /// the file. Returns the decree of the backup.
     fn replace(&self, write: impl FnOnce(&dyn DiskFile, &Path) -> io::Result<()>) -> io::Result<Decree> {
         let temporary = parent(self.path).join(format!("rsl-backup-{:016x}.tmp", self.random));
         let file = self.disk.open(&temporary, OpenMode::Create)?;
@@ -139,7 +139,8 @@ impl BackupFile<'_> {
     }
 }
 
-/// A stream that fails if it ends early. In checkpoints of versions 1 and 2, a truncation could not be detected otherwise.
+/// A stream that fails if it ends early. In checkpoints of versions 1 and 2, a truncation could not be
+/// detected otherwise.
 #[derive(Debug)]
 pub struct Exactly<R>(pub io::Take<R>);
 

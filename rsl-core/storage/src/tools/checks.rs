@@ -13,7 +13,8 @@ use crate::right_to_vote::progress::read_progress;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
 use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
 
-/// Returns an error message if the logs may be incomplete, because the journal holds further writes or cannot be read.
+/// Returns an error message if the logs may be incomplete, because the journal holds further writes or cannot
+/// be read.
 #[must_use]
 pub fn journal_problem(disk: &dyn Disk, dir: &Path) -> Option<String> {
     match missing_from_logs(disk, dir) {
@@ -26,7 +27,8 @@ pub fn journal_problem(disk: &dyn Disk, dir: &Path) -> Option<String> {
     }
 }
 
-/// Predicts the start of a replica whose id and version are unknown. See [`RestoreSettings`] for the other settings.
+/// Predicts the start of a replica whose id and version are unknown. See [`RestoreSettings`] for the other
+/// settings.
 pub fn plan_start(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -34,15 +36,16 @@ pub fn plan_start(
     zeroes_ahead: usize,
     usable: Usable<'_>,
 ) -> Plan {
-    // Predicting the restart does not need the real member id and protocol version. They affect only the initial state of a new
-    // configuration, and whether promises are read from logs older than a copied checkpoint. This prediction ignores those promises.
+    // Predicting the restart does not need the real member id and protocol version. They affect only the
+    // initial state of a new configuration, and whether promises are read from logs older than a copied
+    // checkpoint. This prediction ignores those promises.
     let settings =
         RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
     plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0
 }
 
-/// Returns a message for the operator if the directory has lost decrees that it once held. A replica would have to learn them again before
-/// it votes.
+/// Returns a message for the operator if the directory has lost decrees that it once held. A replica would
+/// have to learn them again before it votes.
 ///
 /// # Errors
 /// When the disk fails.
@@ -59,8 +62,8 @@ pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Re
     Ok(plan.notes.into_iter().find(|note| matches!(note, Note::Shortfall { .. } | Note::LogsMissing { .. })))
 }
 
-/// Returns the reason, if any, why a replica could not restore its history from `dir`. Either startup would fail, or the directory has no
-/// logs and no checkpoints.
+/// Returns the reason, if any, why a replica could not restore its history from `dir`. Either startup would
+/// fail, or the directory has no logs and no checkpoints.
 #[must_use]
 pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String> {
     match (IdentityAtStart::read(disk, dir), &plan.outcome) {
@@ -72,7 +75,8 @@ pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String>
     }
 }
 
-/// Returns the reason, if any, why a replica could not start from `dir` even if it were given a member list; see [`start_refusal`].
+/// Returns the reason, if any, why a replica could not start from `dir` even if it were given a member list;
+/// see [`start_refusal`].
 pub(super) fn refusal(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -82,8 +86,8 @@ pub(super) fn refusal(
     start_refusal(&**disk, dir, &plan_start(disk, dir, Some(Arc::default()), zeroes_ahead, usable))
 }
 
-/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists subdirectories that have such files,
-/// in case the user named the parent directory.
+/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists
+/// subdirectories that have such files, in case the user named the parent directory.
 #[must_use]
 pub fn without_history(disk: &dyn Disk, dir: &Path) -> Option<String> {
     let holds_some = |listing: &Listing| !listing.logs.is_empty() || !listing.checkpoints.is_empty();

@@ -1,4 +1,5 @@
-//! Reads the votes that are known to be chosen from the logs of a directory. It can begin at any decree, and needs no application state.
+//! Reads the votes that are known to be chosen from the logs of a directory. It can begin at any decree, and
+//! needs no application state.
 
 use std::io::Write;
 use std::path::Path;
@@ -18,7 +19,8 @@ use crate::{
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ChosenEnd {
-    /// The last decree that is known to be chosen. If none was found, the decree after which the reading began.
+    /// The last decree that is known to be chosen. If none was found, the decree after which the reading
+    /// began.
     pub last: Decree,
     /// The accepted votes after `last`, oldest first. They may never be chosen.
     pub unproved: Vec<Vote>,
@@ -30,8 +32,9 @@ pub struct ChosenEnd {
     pub(super) newest: Option<Decree>,
 }
 
-/// Calls `each` with the chosen vote of every decree after `after`, up to `limit`. A vote counts as chosen by the same rules as at a
-/// restart [STOR-60] [V7-21]. The function takes no lock and writes nothing, so the replica may be running.
+/// Calls `each` with the chosen vote of every decree after `after`, up to `limit`. A vote counts as chosen by
+/// the same rules as at a restart [STOR-60] [V7-21]. The function takes no lock and writes nothing, so the
+/// replica may be running.
 pub fn read_chosen(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -39,8 +42,8 @@ pub fn read_chosen(
     limit: Decree,
     each: &mut dyn FnMut(&Vote),
 ) -> ChosenEnd {
-    // Assume that the log was preallocated with zeroes, because the files do not record this. The setting only affects how a torn last
-    // record is recognized.
+    // Assume that the log was preallocated with zeroes, because the files do not record this. The setting
+    // only affects how a torn last record is recognized.
     let settings = RestoreSettings {
         zeroes_ahead: Preallocation::ZEROES,
         ..settings(MemberId::EMPTY, ProtocolVersion::V6)

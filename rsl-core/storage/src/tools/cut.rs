@@ -1,4 +1,5 @@
-//! Decides which of the requests logged after a backup are restored. The *cut* is the position at which the restored history ends.
+//! Decides which of the requests logged after a backup are restored. The *cut* is the position at which the
+//! restored history ends.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -19,17 +20,19 @@ use crate::wire::Vote;
 pub enum Until {
     /// Restores everything that the logs prove to be committed.
     End,
-    /// Restores everything before the command at this position. If the position's index is 0, its whole decree is excluded.
+    /// Restores everything before the command at this position. If the position's index is 0, its whole
+    /// decree is excluded.
     Position(CommandPosition),
     /// Restores everything before the first batch whose timestamp is at or after this time.
     Time(SystemTime),
 }
 
-/// Functions that decode and encode the timestamps of a `Replicated` service, in microseconds since 1970. The caller supplies these
-/// functions, because the formats are defined in a higher-level crate.
+/// Functions that decode and encode the timestamps of a `Replicated` service, in microseconds since 1970. The
+/// caller supplies these functions, because the formats are defined in a higher-level crate.
 #[derive(Clone, Copy, Debug)]
 pub struct Timekeeping {
-    /// Reads the timestamp from a saved state. Returns 0 if the state has no timestamp, and `None` if the service is not a `Replicated`.
+    /// Reads the timestamp from a saved state. Returns 0 if the state has no timestamp, and `None` if the
+    /// service is not a `Replicated`.
     pub of_state: fn(&mut dyn Read) -> Option<u64>,
     /// Computes the time of a vote's batch from the time of the previous batch.
     pub after: fn(u64, &Vote) -> u64,
@@ -57,17 +60,20 @@ pub(super) struct Cut {
     pub(super) position: CommandPosition,
     /// The configuration cookie of the last membership change before the restore point.
     pub(super) cookie: Option<Bytes>,
-    /// The number of requests that are not restored only because the logs do not prove that they were committed.
+    /// The number of requests that are not restored only because the logs do not prove that they were
+    /// committed.
     pub(super) unproved: u64,
 }
 
 const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
 
 impl LogsAfter {
-    /// Calls `keep` with each decree to restore and that decree's requests. A membership change has no requests.
+    /// Calls `keep` with each decree to restore and that decree's requests. A membership change has no
+    /// requests.
     ///
     /// # Errors
-    /// When the logs do not cover all decrees from the backup to `until`. The caller must then discard the requests passed to `keep`.
+    /// When the logs do not cover all decrees from the backup to `until`. The caller must then discard the
+    /// requests passed to `keep`.
     pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
         let limit = self.last_needed(until)?;
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
@@ -91,8 +97,9 @@ impl LogsAfter {
             {
                 cut.position = at;
                 requests.truncate(at.index as usize);
-                // Preserve the batch's timestamp by appending a request that carries nothing else. The kept requests were applied with that
-                // timestamp, but the request that supplied it may just have been dropped.
+                // Preserve the batch's timestamp by appending a request that carries nothing else. The kept
+                // requests were applied with that timestamp, but the request that supplied it may just have
+                // been dropped.
                 requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
             }
             if let Some(members) = vote.reconfiguration() {
@@ -151,8 +158,8 @@ impl LogsAfter {
         )
     }
 
-    /// Fails if the logs could not be read to their end, or if they end before the backup. Requests may be dropped only if the operator
-    /// explicitly gives a restore point.
+    /// Fails if the logs could not be read to their end, or if they end before the backup. Requests may be
+    /// dropped only if the operator explicitly gives a restore point.
     fn require_whole(&self, end: &ChosenEnd) -> Result<(), String> {
         match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
             (Some(problem), _) => Err(format!(

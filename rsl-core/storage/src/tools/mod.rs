@@ -1,7 +1,8 @@
-//! The logic and the file operations of the operator's tools, on any [`Disk`]. The command-line program parses the arguments, prints the
-//! output, and supplies random numbers and the current time.
+//! The logic and the file operations of the operator's tools, on any [`Disk`]. The command-line program
+//! parses the arguments, prints the output, and supplies random numbers and the current time.
 //!
-//! If a power failure interrupts a tool, each of its outputs is either complete, or can be completed by running the tool again.
+//! If a power failure interrupts a tool, each of its outputs is either complete, or can be completed by
+//! running the tool again.
 
 mod backup;
 mod checks;
@@ -31,10 +32,12 @@ use crate::directory::sync_name;
 use crate::format::FileName;
 use crate::{CheckpointReader, Conversion, ConversionPlan, Disk, Listing, missing_from_logs, read_promise};
 
-/// A callback that returns whether the application can load the state in a checkpoint; see [`plan()`](crate::plan()).
+/// A callback that returns whether the application can load the state in a checkpoint; see
+/// [`plan()`](crate::plan()).
 pub type Usable<'a> = &'a mut dyn FnMut(&mut CheckpointReader) -> bool;
 
-/// `rsl convert`: checks the directory, and changes it unless the returned plan has problems or this is a dry run.
+/// `rsl convert`: checks the directory, and changes it unless the returned plan has problems or this is a dry
+/// run.
 ///
 /// # Errors
 /// When a replica uses the directory, the disk fails, or the converted directory fails verification.
@@ -56,8 +59,8 @@ pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -
     Ok(plan)
 }
 
-/// `rsl vouch` [vouches](crate::vouch) for a member directory. It is for a replica that waits to vote because its directory is empty, has
-/// lost data, or has lost its identity.
+/// `rsl vouch` [vouches](crate::vouch) for a member directory. It is for a replica that waits to vote because
+/// its directory is empty, has lost data, or has lost its identity.
 ///
 /// # Errors
 /// When the replica has no reason to wait, or the disk fails.

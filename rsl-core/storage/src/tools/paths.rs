@@ -25,8 +25,8 @@ const ENDINGS: [&str; 15] = [
     "unreachable",
 ];
 
-/// Returns the path of the member directory that a tool creates under `into`. A tool rejects a member id such as `../x`, although a replica
-/// uses such an id as a path, as the legacy library does.
+/// Returns the path of the member directory that a tool creates under `into`. A tool rejects a member id such
+/// as `../x`, although a replica uses such an id as a path, as the legacy library does.
 ///
 /// # Errors
 /// When the id does not name a directory under `into`.
@@ -36,15 +36,17 @@ pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, Direct
         .split(|byte| matches!(byte, b'/' | b'\\'))
         .filter(|name| !name.is_empty())
         .peekable();
-    // Reject every path component that consists only of dots and spaces, because Windows strips those characters from the end of a name.
+    // Reject every path component that consists only of dots and spaces, because Windows strips those
+    // characters from the end of a name.
     if names.peek().is_none() || names.any(|name| name.iter().all(|byte| matches!(byte, b'.' | b' '))) {
         return Err(DirectoryError::MemberId(member));
     }
     data_directory(into, member, true)
 }
 
-/// Returns whether writing to `path` could harm a replica. That is the case if the file belongs to a replica, a journal or an application's
-/// store, or if replicas reserve its name. An earlier backup in the same directory may be overwritten.
+/// Returns whether writing to `path` could harm a replica. That is the case if the file belongs to a replica,
+/// a journal or an application's store, or if replicas reserve its name. An earlier backup in the same
+/// directory may be overwritten.
 pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return false };
     let name = name.to_string_lossy().to_lowercase();

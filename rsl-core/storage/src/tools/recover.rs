@@ -1,5 +1,5 @@
-//! `rsl recover` examines the surviving member directories of a set, and chooses one. From that one it creates the directories of a new
-//! set.
+//! `rsl recover` examines the surviving member directories of a set, and chooses one. From that one it
+//! creates the directories of a new set.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use crate::{Directory, Disk, Preallocation, Survivor, difference, read_lineage, 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
 /// # Errors
-/// When the directory cannot be examined. The caller must not fall back to another directory, because this one may hold the newest entries.
+/// When the directory cannot be examined. The caller must not fall back to another directory, because this
+/// one may hold the newest entries.
 pub fn examine_survivor(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -26,8 +27,8 @@ pub fn examine_survivor(
     if let Some(why) = difference(&**disk, path) {
         return Ok(Err(why));
     }
-    // The files do not record whether the log was preallocated with zeroes, so check it first as an ordinary log and then as a preallocated
-    // one.
+    // The files do not record whether the log was preallocated with zeroes, so check it first as an ordinary
+    // log and then as a preallocated one.
     if let Some(why) = refusal(disk, path, 0, usable)
         && refusal(disk, path, Preallocation::ZEROES, usable).is_some()
     {
@@ -74,7 +75,8 @@ pub struct NewSet<'a> {
 }
 
 impl NewSet<'_> {
-    /// Makes the directories of all members, and then renames them into place. Returns the identity of the set, and the directories.
+    /// Makes the directories of all members, and then renames them into place. Returns the identity of the
+    /// set, and the directories.
     ///
     /// # Errors
     /// When one of the directories exists, the disk or `random` fails, or a new directory fails verification.

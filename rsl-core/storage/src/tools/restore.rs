@@ -50,7 +50,8 @@ pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |error| BackupError::Io { path: path.to_owned(), error }
 }
 
-/// Opens the backup at `path` and reads it to its end. Returns the file, its reader and the checksum of the saved state.
+/// Opens the backup at `path` and reads it to its end. Returns the file, its reader and the checksum of the
+/// saved state.
 pub(super) fn open_backup(
     disk: &dyn Disk,
     path: &Path,
@@ -87,9 +88,9 @@ pub fn restore_directory(
     restore_with_token(disk, backup, own, members, "").map(drop)
 }
 
-/// Restores a backup into the directory `own` for one member of a new set, and returns the identity of that set. The identity is derived
-/// from the backup, the member ids and `token`. So machines that restore independently get the same identity, while other sets get a
-/// different one [V7-45].
+/// Restores a backup into the directory `own` for one member of a new set, and returns the identity of that
+/// set. The identity is derived from the backup, the member ids and `token`. So machines that restore
+/// independently get the same identity, while other sets get a different one [V7-45].
 ///
 /// # Errors
 /// When the directory already has files, or the backup is damaged.
@@ -105,8 +106,9 @@ pub fn restore_with_token(
     create_directories(&**disk, own).map_err(failed(own))?;
     let next_vote = state.header().next_vote.encoded();
     let set = SetId::derived(sum, checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes));
-    // The directory must be empty, except for `lost+found`, which exists at the root of a volume, and files left by an interrupted restore.
-    // The leftover files will be overwritten, so the backup itself must not be one of them.
+    // The directory must be empty, except for `lost+found`, which exists at the root of a volume, and files
+    // left by an interrupted restore. The leftover files will be overwritten, so the backup itself must not
+    // be one of them.
     let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {
         let is_left = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)
@@ -120,7 +122,8 @@ pub fn restore_with_token(
     // It comes first, so that the state is never there without it.
     write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
     let target = own.join(name);
-    // A member without a log does not vote while a change of members is undecided, and no member of this set has a log [HARD-395].
+    // A member without a log does not vote while a change of members is undecided, and no member of this set
+    // has a log [HARD-395].
     rewrite(disk, backup, &target, None, members, PendingChange::Drop).map_err(|error| match error {
         RewriteError::Io(error) => failed(&target)(error),
         error => error.into(),

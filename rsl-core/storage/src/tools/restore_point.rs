@@ -1,8 +1,10 @@
-//! `rsl restore --logs`: creates a member directory for a new set from a backup and the logs that follow the backup.
+//! `rsl restore --logs`: creates a member directory for a new set from a backup and the logs that follow the
+//! backup.
 //!
-//! A tool cannot run the application, so the backup becomes the directory's checkpoint and the later requests go into a new log. That log
-//! holds the chosen requests up to the restore point (the *cut*), at their original positions. It ends with a committed change to the new
-//! members. This change proves that the last restored decree is chosen, and starts a configuration in which no member has voted yet.
+//! A tool cannot run the application, so the backup becomes the directory's checkpoint and the later requests
+//! go into a new log. That log holds the chosen requests up to the restore point (the *cut*), at their
+//! original positions. It ends with a committed change to the new members. This change proves that the last
+//! restored decree is chosen, and starts a configuration in which no member has voted yet.
 
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
@@ -31,8 +33,8 @@ use crate::{
 /// The number of bytes of the log that are written at a time.
 const PIECE: usize = 1 << 20;
 
-/// A backup, together with the logs from the backup up to the point to restore. All directories created from one `RestorePoint` get the
-/// same history, even if the source logs are still growing.
+/// A backup, together with the logs from the backup up to the point to restore. All directories created from
+/// one `RestorePoint` get the same history, even if the source logs are still growing.
 pub struct RestorePoint {
     /// The backup file. It is kept open, because a newer backup may replace the file at that path.
     backup: Arc<dyn DiskFile>,
@@ -46,7 +48,8 @@ pub struct RestorePoint {
     repairs: Repairs,
     /// The requests of the first decree after the backup, or `None` if that decree is not restored.
     first: Option<Vec<Bytes>>,
-    /// `state` is the checksum of the backup's state, and `requests` is the checksum of the restored requests.
+    /// `state` is the checksum of the backup's state, and `requests` is the checksum of the restored
+    /// requests.
     state: u64,
     requests: u64,
 }
@@ -58,7 +61,8 @@ pub struct NewMember<'a> {
     pub id: MemberId,
     /// All members.
     pub members: &'a MemberSet,
-    /// A string that goes into the new set's identity, to distinguish the set from an earlier one with the same history and member ids.
+    /// A string that goes into the new set's identity, to distinguish the set from an earlier one with the
+    /// same history and member ids.
     pub token: &'a str,
     /// The identity of the member's directory.
     pub directory: DirectoryId,
@@ -67,7 +71,8 @@ pub struct NewMember<'a> {
 }
 
 impl RestorePoint {
-    /// Finds the position in the logs at which the restore ends. `dir` is a member's data directory, or a copy of one. No file is modified.
+    /// Finds the position in the logs at which the restore ends. `dir` is a member's data directory, or a
+    /// copy of one. No file is modified.
     ///
     /// # Errors
     /// When the backup is damaged, or the logs cannot be replayed from the backup up to `until`.
@@ -104,16 +109,17 @@ impl RestorePoint {
         let backup_path = backup.to_owned();
         let requests = sum.value();
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
-        // Also collect the skipped commands from the logs, because an archive may lack the file that lists those commands. Read the logs to
-        // their end, because the entry that skips a command may come after the restore point.
+        // Also collect the skipped commands from the logs, because an archive may lack the file that lists
+        // those commands. Read the logs to their end, because the entry that skips a command may come after
+        // the restore point.
         if time.is_some() {
             read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
                 repairs.add_skips(&(timekeeping.skips)(vote));
             });
         }
         let mut repairs = repairs.before(cut.position);
-        // Remove the commands up to the backup's decree from the list of commands to skip. That part of the list may differ between
-        // members.
+        // Remove the commands up to the backup's decree from the list of commands to skip. That part of the
+        // list may differ between members.
         repairs.skips.retain(|skip| skip.decree > header.executed);
         Ok(RestorePoint {
             backup: file,
@@ -141,8 +147,8 @@ impl RestorePoint {
         self.cut.position
     }
 
-    /// Returns how many requests at the end of the logs are dropped only because the logs do not prove that they were chosen. These
-    /// requests may still have been acknowledged.
+    /// Returns how many requests at the end of the logs are dropped only because the logs do not prove that
+    /// they were chosen. These requests may still have been acknowledged.
     #[must_use]
     pub const fn unproved_requests(&self) -> u64 {
         self.cut.unproved
@@ -165,11 +171,13 @@ impl RestorePoint {
 
     /// Creates the data directory `own`, and returns the identity of the new set.
     ///
-    /// If a power failure leaves the directory incomplete, the call can be repeated. An incomplete directory is harmless: either it has no
-    /// identity file, logs or checkpoints yet, or a replica refuses to start from it.
+    /// If a power failure leaves the directory incomplete, the call can be repeated. An incomplete directory
+    /// is harmless: either it has no identity file, logs or checkpoints yet, or a replica refuses to start
+    /// from it.
     ///
     /// # Errors
-    /// When the directory has files already, the members cannot be used, the logs have changed, or the disk fails.
+    /// When the directory has files already, the members cannot be used, the logs have changed, or the disk
+    /// fails.
     pub fn make(&self, own: &Path, member: NewMember<'_>) -> Result<SetId, BackupError> {
         let disk = &self.logs.disk;
         let stranger = || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
@@ -190,31 +198,32 @@ impl RestorePoint {
         if !self.is_free(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
-        // Each step is durable before the next begins. The temporary checkpoint is written first: if the restore is interrupted, that file
-        // tells the next attempt that it may overwrite the directory's files. The log is written before the identity file, because a
-        // replica refuses to start with this log until the checkpoint has its final name.
+        // Each step is durable before the next begins. The temporary checkpoint is written first: if the
+        // restore is interrupted, that file tells the next attempt that it may overwrite the directory's
+        // files. The log is written before the identity file, because a replica refuses to start with this
+        // log until the checkpoint has its final name.
         self.write_state(header, &unfinished)
             .and_then(|()| disk.sync_dir(own))
             .map_err(failed(&unfinished))?;
         self.write_log(own, &votes, member.members)?;
         let directory = Directory::open(Arc::clone(disk), own)?;
-        // This member may already have been restored once, and may have voted after that earlier restore. So it must ask the other members
-        // before it votes [HARD-395].
+        // This member may already have been restored once, and may have voted after that earlier restore. So
+        // it must ask the other members before it votes [HARD-395].
         directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
         directory.write_repairs(&self.repairs).map_err(failed(own))?;
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        // Do not record in the identity file that the new set descends from the old set. The replica then refuses any application store
-        // that the old set wrote [V7-45].
+        // Do not record in the identity file that the new set descends from the old set. The replica then
+        // refuses any application store that the old set wrote [V7-45].
         let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
         publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
         Ok(set)
     }
 
-    /// Derives the identity of the new set from a checksum. The checksum covers requests rather than votes, because two members may have
-    /// logged the same decree under different ballots [V7-45].
+    /// Derives the identity of the new set from a checksum. The checksum covers requests rather than votes,
+    /// because two members may have logged the same decree under different ballots [V7-45].
     fn set_id(&self, member: &NewMember<'_>) -> SetId {
         let CommandPosition { decree, index } = self.cut();
         let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
@@ -280,8 +289,8 @@ impl RestorePoint {
     }
 }
 
-/// Returns the decrees that name the logs in `dir`, and the contents of the directory's identity file. Fails if the logs cannot be replayed
-/// on top of a backup taken at decree `backup`.
+/// Returns the decrees that name the logs in `dir`, and the contents of the directory's identity file. Fails
+/// if the logs cannot be replayed on top of a backup taken at decree `backup`.
 fn examine_source(
     disk: &dyn Disk,
     dir: &Path,
@@ -309,8 +318,8 @@ fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     }
 }
 
-/// The header template for the votes of a restored log. The votes carry no links to their predecessors and share one ballot, so each vote
-/// proves that the previous vote was chosen [STOR-60].
+/// The header template for the votes of a restored log. The votes carry no links to their predecessors and
+/// share one ballot, so each vote proves that the previous vote was chosen [STOR-60].
 struct NewVotes(Header);
 
 impl NewVotes {
@@ -319,7 +328,8 @@ impl NewVotes {
         // The order of the members may differ between the machines.
         let ids = configuration.members.nodes.iter().map(|node| node.id);
         let owner = ids.min_by(|one, other| one.as_bytes().cmp(other.as_bytes())).unwrap_or(MemberId::EMPTY);
-        // Add 2 so that the ballot is never 1. A starting replica takes ballot 1 as a sign that an operator created the checkpoint [V7-48].
+        // Add 2 so that the ballot is never 1. A starting replica takes ballot 1 as a sign that an operator
+        // created the checkpoint [V7-48].
         let ballot = Ballot::new(checkpoint.next_vote.ballot().id.saturating_add(2), owner);
         NewVotes(Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot))
     }

@@ -1,5 +1,5 @@
-//! `rsl skip`: orders a member to skip a command that crashes its application. The members skip the command together, and only if none of
-//! them has applied it.
+//! `rsl skip`: orders a member to skip a command that crashes its application. The members skip the command
+//! together, and only if none of them has applied it.
 
 use std::io;
 use std::path::Path;
@@ -23,7 +23,8 @@ fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
     Ok((directory, read_repairs(&**disk, path)?))
 }
 
-/// Tells the stopped member in this directory to skip a command. The member will not wait for the members in `without`.
+/// Tells the stopped member in this directory to skip a command. The member will not wait for the members in
+/// `without`.
 ///
 /// # Errors
 /// When the member is running, or its files do not rule out that it has already applied the command.
@@ -61,8 +62,9 @@ pub fn order_skip(
         Some(unfinished) => {
             return refused(format!("this member has ended in {unfinished}, not at position {position}"));
         }
-        // This member has not recorded that it stopped while applying a command. Refuse the skip even if the command is not in this
-        // member's log, because a member may apply and answer a command before logging it.
+        // This member has not recorded that it stopped while applying a command. Refuse the skip even if the
+        // command is not in this member's log, because a member may apply and answer a command before logging
+        // it.
         None => {
             return refused(format!(
                 "this member has not ended at position {position}, so it may have applied the command \

@@ -1,6 +1,8 @@
-//! Threads that many replicas of a process share. Each thread waits for the sockets of all its clients at once.
+//! Threads that many replicas of a process share. Each thread waits for the sockets of all its clients at
+//! once.
 //!
-//! Without event loops, every replica has threads of its own, and a thousand replicas have thousands of threads.
+//! Without event loops, every replica has threads of its own, and a thousand replicas have thousands of
+//! threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,15 +16,16 @@ use parking_lot::Mutex;
 
 use super::{Sleeper, Threads, catch_panic, processors, wake, wake_together};
 
-/// The poll token of the event loop's own waker. It cannot collide with a client's token, because no client has the number 0.
+/// The poll token of the event loop's own waker. It cannot collide with a client's token, because no client
+/// has the number 0.
 const WAKER: Token = Token(0);
 /// The number of low bits in a poll token that the client chooses. The remaining bits identify the client.
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The maximum number of events that one poll call returns.
 const EVENTS: usize = 1024;
-/// The (threshold, step) pairs for rounding the wake-up time in [`Turn::About`]. A wake-up further away than the threshold is delayed to a
-/// multiple of the step. Clients with little work, such as sending a heartbeat, thus run together. Otherwise each client would need its own
-/// wake-up and sync.
+/// The (threshold, step) pairs for rounding the wake-up time in [`Turn::About`]. A wake-up further away than
+/// the threshold is delayed to a multiple of the step. Clients with little work, such as sending a heartbeat,
+/// thus run together. Otherwise each client would need its own wake-up and sync.
 const ROUNDED: [(Duration, Duration); 2] = [
     (Duration::from_secs(1), Duration::from_millis(100)),
     (Duration::from_millis(100), Duration::from_millis(20)),
@@ -88,7 +91,8 @@ impl EventLoops {
         Ok(Place::on(event_loop))
     }
 
-    /// Ends the threads of the loops that have no client. The next client starts a thread again, unless `Threads` has been closed.
+    /// Ends the threads of the loops that have no client. The next client starts a thread again, unless
+    /// `Threads` has been closed.
     pub fn dismiss(&self) {
         let mut loops = self.loops.lock();
         for event_loop in loops.iter() {
@@ -109,7 +113,8 @@ impl EventLoops {
 struct EventLoop {
     threads: Arc<Threads>,
     inbox: Mutex<Inbox>,
-    /// Whether the loop's thread will check the inbox before it sleeps. If so, other threads skip the system call that wakes it.
+    /// Whether the loop's thread will check the inbox before it sleeps. If so, other threads skip the system
+    /// call that wakes it.
     signalled: AtomicBool,
     waker: mio::Waker,
     registry: Registry,
@@ -157,8 +162,8 @@ impl Place {
         &self.event_loop.registry
     }
 
-    /// The first token of this client. The client also owns the following tokens that differ only in the lowest
-    /// `CLIENT_BITS` bits.
+    /// The first token of this client. The client also owns the following tokens that differ only in the
+    /// lowest `CLIENT_BITS` bits.
     pub const fn first_token(&self) -> usize {
         self.number << CLIENT_BITS
     }
@@ -192,8 +197,8 @@ impl Inbox {
 struct Hosted {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
-    /// The deadline registered for this client in `timers`. It may be earlier than `wakes_at`. A busy client postpones `wakes_at` thousands
-    /// of times before the timer fires, so the timer is not updated each time.
+    /// The deadline registered for this client in `timers`. It may be earlier than `wakes_at`. A busy client
+    /// postpones `wakes_at` thousands of times before the timer fires, so the timer is not updated each time.
     timer: Option<Instant>,
 }
 
@@ -241,8 +246,8 @@ impl EventLoop {
         if self.unattended.lock().is_none() {
             return Ok(());
         }
-        // Two callers may each start a thread at once. That is harmless: the second thread finds the `Poll` taken, and
-        // ends.
+        // Two callers may each start a thread at once. That is harmless: the second thread finds the `Poll`
+        // taken, and ends.
         let event_loop = Arc::clone(self);
         self.threads.start(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
             let poll = event_loop.unattended.lock().take();
@@ -261,8 +266,8 @@ impl EventLoop {
             if clients.all.is_empty()
                 && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
             {
-                // Check the inbox under this lock. Whoever adds to the inbox later then sees that the loop has no thread, and starts a new
-                // one.
+                // Check the inbox under this lock. Whoever adds to the inbox later then sees that the loop
+                // has no thread, and starts a new one.
                 let mut unattended = self.unattended.lock();
                 if self.inbox.lock().is_empty() {
                     *unattended = Some(poll);
@@ -421,7 +426,8 @@ mod tests {
         assert_eq!((round(ms(7), ms(2000)), round(ms(93), ms(2000))), (ms(2093), ms(2007)));
     }
 
-    /// A turn that was postponed does not come at its first time, and one that was brought forward does not wait.
+    /// A turn that was postponed does not come at its first time, and one that was brought forward does not
+    /// wait.
     #[test]
     fn the_last_time_that_a_client_names_counts() {
         let (says, said) = mpsc::channel();
@@ -450,8 +456,8 @@ mod tests {
         turn_after(ms(20_000), ms(10));
     }
 
-    /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends this client
-    /// alone.
+    /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends
+    /// this client alone.
     #[test]
     fn turns_follow_wake_ups_and_timers() {
         let loops = EventLoops::new(&Arc::default());

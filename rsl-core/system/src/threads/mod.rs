@@ -1,4 +1,5 @@
-//! Threads that the replicas of a runtime share, so that a thousand replicas do not need thousands of threads.
+//! Threads that the replicas of a runtime share, so that a thousand replicas do not need thousands of
+//! threads.
 //!
 //! | file | job |
 //! |---|---|
@@ -32,8 +33,8 @@ pub fn become_loop_thread() {
     IS_LOOP.set(true);
 }
 
-/// Runs `body` with this thread's loop-thread flag cleared, so that `body` may wait for the replica's loop. The caller must ensure that
-/// another thread can run the loop in the meantime.
+/// Runs `body` with this thread's loop-thread flag cleared, so that `body` may wait for the replica's loop.
+/// The caller must ensure that another thread can run the loop in the meantime.
 pub fn beside_loop<T>(body: impl FnOnce() -> T) -> T {
     let was_loop = IS_LOOP.replace(false);
     let result = body();
@@ -46,7 +47,8 @@ pub fn is_loop_thread() -> bool {
     IS_LOOP.get()
 }
 
-/// Returns the number of processors that this process may use. The result is cached, because computing it reads several files.
+/// Returns the number of processors that this process may use. The result is cached, because computing it
+/// reads several files.
 pub fn processors() -> usize {
     static COUNT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))

@@ -13,14 +13,16 @@ use super::Task;
 pub enum Next<T> {
     /// The next piece of work from the queue.
     Work(T),
-    /// There is no work now. Only a worker task gets this result, and the task runs again after the next signal.
+    /// There is no work now. Only a worker task gets this result, and the task runs again after the next
+    /// signal.
     Nothing,
     /// No work will follow.
     End,
 }
 
-/// Wakes the consumers of a work queue. The consumers are either dedicated threads or [`Workers`](super::Workers) tasks. A thread blocks on
-/// this signal while the queue is empty, whereas a task returns and is scheduled again.
+/// Wakes the consumers of a work queue. The consumers are either dedicated threads or
+/// [`Workers`](super::Workers) tasks. A thread blocks on this signal while the queue is empty, whereas a task
+/// returns and is scheduled again.
 #[derive(Debug, Default)]
 pub struct Signal {
     changed: Condvar,
@@ -49,8 +51,8 @@ impl Signal {
     /// Wakes one thread or task.
     pub fn notify_one(&self) {
         match self.tasks.get() {
-            // Wake the tasks in order, and stop at the first task that was not running. A task that is woken while running checks the queue
-            // once more.
+            // Wake the tasks in order, and stop at the first task that was not running. A task that is woken
+            // while running checks the queue once more.
             Some(tasks) => {
                 tasks.iter().any(Task::wake);
             }
@@ -74,7 +76,8 @@ impl Signal {
         }
     }
 
-    /// Waits for a signal. In a worker task, returns false at once. The task must then return, and runs again after the next signal.
+    /// Waits for a signal. In a worker task, returns false at once. The task must then return, and runs again
+    /// after the next signal.
     pub fn wait<T>(&self, queue: &mut MutexGuard<'_, T>) -> bool {
         let is_thread = self.tasks.get().is_none();
         if is_thread && self.polls.load(Ordering::Relaxed) {

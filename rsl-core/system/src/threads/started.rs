@@ -16,14 +16,16 @@ pub struct Threads {
 impl Threads {
     /// Starts a thread that [`join_finished`](Self::join_finished) can join later.
     pub fn start(&self, builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        // Take the lock before spawning. Otherwise another thread could try to join the new thread before its handle is recorded.
+        // Take the lock before spawning. Otherwise another thread could try to join the new thread before its
+        // handle is recorded.
         let mut started = self.started.lock();
         started.retain(|thread| !thread.is_finished());
         started.push(builder.spawn(body)?);
         Ok(())
     }
 
-    /// Joins the threads that have finished. Returns the names of the remaining threads, except the calling thread.
+    /// Joins the threads that have finished. Returns the names of the remaining threads, except the calling
+    /// thread.
     pub fn join_finished(&self) -> Vec<String> {
         let mut started = self.started.lock();
         let finished: Vec<_> = started.extract_if(.., |thread| thread.is_finished()).collect();
@@ -38,8 +40,8 @@ impl Threads {
         left
     }
 
-    /// From now on, a thread exits when it runs out of work. The caller must still call `dismiss` once, to end the threads that already
-    /// sleep.
+    /// From now on, a thread exits when it runs out of work. The caller must still call `dismiss` once, to
+    /// end the threads that already sleep.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
     }

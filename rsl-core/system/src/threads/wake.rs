@@ -16,7 +16,8 @@ thread_local! {
 
 /// Wakes `sleeper`: at once, or at the end of the enclosing [`wake_together`].
 pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
-    // The thread-local list is already destroyed if a destructor of the application calls this while the process exits.
+    // The thread-local list is already destroyed if a destructor of the application calls this while the
+    // process exits.
     let is_later = LATER.try_with(|later| {
         let Some(later) = &mut *later.borrow_mut() else { return false };
         if !later.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
@@ -29,8 +30,8 @@ pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
     }
 }
 
-/// Runs `body`, and defers the wake-ups of other threads until `body` returns. This saves wake-ups: a thread that is woken for the first
-/// job often goes back to sleep before the second job is queued.
+/// Runs `body`, and defers the wake-ups of other threads until `body` returns. This saves wake-ups: a thread
+/// that is woken for the first job often goes back to sleep before the second job is queued.
 pub fn wake_together(body: impl FnOnce()) {
     /// A guard that performs the postponed wake-ups when it is dropped, even during a panic.
     struct Woken;

@@ -12,10 +12,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{Sleeper, Threads, catch_panic, wake};
 
-/// If work is queued and no thread has taken any for this long, all threads are assumed to be blocked, and more threads are started.
+/// If work is queued and no thread has taken any for this long, all threads are assumed to be blocked, and
+/// more threads are started.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
-/// Another thread is started when a job has been queued for this long, because the running callbacks may be blocked. This does not apply
-/// above [`MANY`] threads, where the delay comes from a lack of CPU time.
+/// Another thread is started when a job has been queued for this long, because the running callbacks may be
+/// blocked. This does not apply above [`MANY`] threads, where the delay comes from a lack of CPU time.
 const SLOW: Duration = Duration::from_millis(100);
 const MANY: usize = 16;
 /// If this many jobs remain in the queue after a thread has taken one, that thread wakes another thread.
@@ -49,7 +50,8 @@ struct State {
     idle: usize,
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
-    /// Whether the keeper thread runs. The keeper fires the timers, and adds threads when work waits for too long.
+    /// Whether the keeper thread runs. The keeper fires the timers, and adds threads when work waits for too
+    /// long.
     keeps: bool,
     keeper_wakes_at: Option<Instant>,
     /// The number of times that the idle threads were told to end.
@@ -77,8 +79,8 @@ impl Sleeper for Workers {
             // The keeper thread, which adds threads when work is waiting, tries again later.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
-        // Only one thread is woken, and its first job may hang. So the keeper thread, which adds threads when work waits, must watch the
-        // rest of the queue.
+        // Only one thread is woken, and its first job may hang. So the keeper thread, which adds threads when
+        // work waits, must watch the rest of the queue.
         if state.idle == 0 || state.queue.len() > 1 {
             self.call_keeper(&mut state, Instant::now() + SPAWN_DELAY);
         }
@@ -96,13 +98,14 @@ impl fmt::Debug for State {
 }
 
 impl Workers {
-    /// Creates a group that has no threads yet. Up to `usual` threads start as soon as there is work for them.
+    /// Creates a group that has no threads yet. Up to `usual` threads start as soon as there is work for
+    /// them.
     pub fn new(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
         Workers::create(threads, name, usual, false)
     }
 
-    /// Creates a thread pool for application callbacks. Many callbacks may block on a shared lock at once. So the pool doubles in size
-    /// while all its threads are blocked, until every callback has a thread.
+    /// Creates a thread pool for application callbacks. Many callbacks may block on a shared lock at once. So
+    /// the pool doubles in size while all its threads are blocked, until every callback has a thread.
     pub fn for_callbacks(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
         Workers::create(threads, name, usual, true)
     }
@@ -168,7 +171,8 @@ impl Workers {
         }
     }
 
-    /// Makes the keeper thread, which fires timers and adds threads, wake up by `at`. Starts that thread if it is not running.
+    /// Makes the keeper thread, which fires timers and adds threads, wake up by `at`. Starts that thread if
+    /// it is not running.
     fn call_keeper(self: &Arc<Self>, state: &mut State, at: Instant) {
         if !state.keeps {
             let workers = Arc::clone(self);
@@ -191,7 +195,8 @@ impl Workers {
         loop {
             if let Some((_, work)) = state.queue.pop_front() {
                 state.taken_at = Some(Instant::now());
-                // Submitting work wakes only one thread, however much work there is. So this thread wakes another one.
+                // Submitting work wakes only one thread, however much work there is. So this thread wakes
+                // another one.
                 if state.queue.len() >= SHARED_FROM && state.idle > 0 {
                     self.work.notify_one();
                 }
@@ -212,14 +217,15 @@ impl Workers {
         }
     }
 
-    /// The main loop of the keeper thread. It wakes each task when the task's timer is due, and wakes or starts worker threads when work
-    /// waits for too long.
+    /// The main loop of the keeper thread. It wakes each task when the task's timer is due, and wakes or
+    /// starts worker threads when work waits for too long.
     fn keep(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let mut dismissals = state.dismissals;
         loop {
             let now = Instant::now();
-            // After a call of `dismiss`, fire all timers early. A live task then sets its timer again, and a task that has ended does not.
+            // After a call of `dismiss`, fire all timers early. A live task then sets its timer again, and a
+            // task that has ended does not.
             let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
             while let Some(entry) = state.timers.first_entry()
                 && (entry.key().0 <= now || is_dismissed)
@@ -279,7 +285,8 @@ impl fmt::Debug for Task {
 }
 
 impl Task {
-    /// Creates a task that calls `body` to do its pending work. When `body` returns true, the task has finished, and `body` is dropped.
+    /// Creates a task that calls `body` to do its pending work. When `body` returns true, the task has
+    /// finished, and `body` is dropped.
     pub fn new(workers: &Arc<Workers>, body: impl FnMut() -> bool + Send + 'static) -> Arc<Task> {
         let state = AtomicU8::new(IDLE_TASK);
         let body = Mutex::new(Some(Box::new(body) as _));
@@ -367,8 +374,8 @@ mod tests {
         drop(hanging);
     }
 
-    /// Threads for callbacks double, so they are enough after few looks of the keeper, and they have no limit. They end when
-    /// they are dismissed, and come back for new work.
+    /// Threads for callbacks double, so they are enough after few looks of the keeper, and they have no
+    /// limit. They end when they are dismissed, and come back for new work.
     #[test]
     fn every_blocked_callback_gets_a_thread() {
         let workers = Workers::for_callbacks(&Arc::default(), "test", 1);
@@ -409,7 +416,8 @@ mod tests {
         drop(release);
     }
 
-    /// A task runs once more when it is woken while it runs, and never on two threads at once. It is woken at its time.
+    /// A task runs once more when it is woken while it runs, and never on two threads at once. It is woken at
+    /// its time.
     #[test]
     fn a_task_misses_no_signal() {
         let workers = Workers::new(&Arc::default(), "test", 4);

@@ -1,6 +1,7 @@
 //! `cargo xtask guest`: replicas in virtual machines with persistent memory and RDMA.
 //!
-//! `machine.rs` starts a virtual machine, reads what it prints, and takes its power. The program `in_guest` runs there.
+//! `machine.rs` starts a virtual machine, reads what it prints, and takes its power. The program `in_guest`
+//! runs there.
 
 mod machine;
 
@@ -37,7 +38,8 @@ pub(crate) fn add_steps(steps: &mut Steps, rsl: Option<PathBuf>) {
     });
 }
 
-/// Takes the power at random moments under load, and looks each time whether everything acknowledged is there.
+/// Takes the power at random moments under load, and looks each time whether everything acknowledged is
+/// there.
 fn lose_power(rsl: &Path) -> Result<Outcome> {
     let mut acknowledged = 0;
     for failure in 0..=FAILURES {
@@ -58,8 +60,8 @@ fn lose_power(rsl: &Path) -> Result<Outcome> {
     Ok(Outcome::check(true))
 }
 
-/// Three replicas on two machines use RDMA until its packets are dropped: TCP takes over without an election. Then RDMA works again, and
-/// a new replica learns through it.
+/// Three replicas on two machines use RDMA until its packets are dropped: TCP takes over without an election.
+/// Then RDMA works again, and a new replica learns through it.
 fn take_rdma_away(rsl: &Path) -> Result<Outcome> {
     let role = |number| Role::Rdma { rsl: rsl.to_owned(), number };
     let mut first = Guest::start("first", Some(1), &role(1))?;

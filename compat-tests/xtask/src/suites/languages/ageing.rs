@@ -1,7 +1,7 @@
 //! Ages a set of real processes beside the checked load, and checks that nothing grows with its age.
 //!
-//! Members 0 and 1, in C++ and Rust, run from the first event to the last. Member 2 is the one that restarts. The events come in
-//! rounds, and every member is measured after each round.
+//! Members 0 and 1, in C++ and Rust, run from the first event to the last. Member 2 is the one that restarts.
+//! The events come in rounds, and every member is measured after each round.
 
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -17,7 +17,8 @@ use super::history::History;
 use super::member::Member;
 
 const ROUNDS: u32 = 10;
-/// What is meant to fill is small, so it is full after the first rounds. A restart has little to replay, and a new member little to wait for.
+/// What is meant to fill is small, so it is full after the first rounds. A restart has little to replay, and
+/// a new member little to wait for.
 const SETTINGS: [&str; 9] = [
     "max_checkpoints=2",
     "max_logs=2",
@@ -29,7 +30,8 @@ const SETTINGS: [&str; 9] = [
     "read_timeout=2 s",
     "stop_if_answers_differ=on",
 ];
-/// Every write is repeated until it is answered. Hundreds of unknown outcomes would make the search of the history endless.
+/// Every write is repeated until it is answered. Hundreds of unknown outcomes would make the search of the
+/// history endless.
 const LOAD: Load = Load { settings: &SETTINGS, first_writer: 1, pause: Duration::from_millis(100) };
 /// The cost of a write is measured over this much processor time of the members, in ticks of 10 ms.
 const MEASURED_TICKS: u64 = 100;
@@ -143,8 +145,8 @@ fn measure(set: &Set<'_>) -> Result<Sample> {
     Ok(sample)
 }
 
-/// The figures that have grown. A passing peak is no growth, so the least of the last three rounds is compared with the most of the first
-/// three.
+/// The figures that have grown. A passing peak is no growth, so the least of the last three rounds is
+/// compared with the most of the first three.
 fn growth(samples: &[Sample]) -> Vec<String> {
     let mut grown = Vec::new();
     for (id, (figure, (name, percent, amount))) in

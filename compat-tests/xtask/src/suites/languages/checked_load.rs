@@ -1,5 +1,6 @@
-//! One set of all three languages under load, with kills, copies of the state and a restore. Its history must be linearizable. Each
-//! write has another amount, so one that is applied twice gives a sum that no order of the calls explains.
+//! One set of all three languages under load, with kills, copies of the state and a restore. Its history must
+//! be linearizable. Each write has another amount, so one that is applied twice gives a sum that no order of
+//! the calls explains.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -138,7 +139,8 @@ impl<'a> Set<'a> {
         Ok(())
     }
 
-    /// Runs the clients beside these faults. Then every member reads every key, so that a lost last write shows too.
+    /// Runs the clients beside these faults. Then every member reads every key, so that a lost last write
+    /// shows too.
     pub(super) fn under_load(&self, faults: impl FnOnce() -> Result<()>) -> Result<()> {
         std::thread::scope(|scope| {
             for client in self.load.first_writer..WRITERS {

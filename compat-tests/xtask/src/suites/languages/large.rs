@@ -1,7 +1,9 @@
-//! `cargo xtask large`: what a large state costs, through the state helper of each language. PERFORMANCE explains the rows.
+//! `cargo xtask large`: what a large state costs, through the state helper of each language. PERFORMANCE
+//! explains the rows.
 //!
-//! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that the parent module describes.
-//! With `prove_checkpoints=off` its state has no digest either. It answers these calls, one at a time:
+//! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that
+//! the parent module describes. With `prove_checkpoints=off` its state has no digest either. It answers these
+//! calls, one at a time:
 //!
 //! | call | its value |
 //! |---|---|
@@ -31,12 +33,14 @@ const PADDING: u64 = 64 << 10;
 const INTERVAL: Duration = Duration::from_millis(20);
 /// The writes last until the followers together have saved this many checkpoints.
 const CHECKPOINTS: usize = 3;
-/// The last writes cause one more digest, up to minutes later. So the cost of an idle member is the median of several periods.
+/// The last writes cause one more digest, up to minutes later. So the cost of an idle member is the median of
+/// several periods.
 const IDLE_PERIODS: [Duration; 5] = [Duration::from_secs(2); 5];
 const PHASE_TIMEOUT: Duration = Duration::from_secs(900);
 const UNCHECKED: &str = "prove_checkpoints=off";
 
-/// Measure what a large state costs in Rust, C++ and C#. It needs Linux, and about 16 times the largest size as memory.
+/// Measure what a large state costs in Rust, C++ and C#. It needs Linux, and about 16 times the largest size
+/// as memory.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LargeArgs {
     /// The sizes of the state, in MiB.
@@ -146,7 +150,8 @@ impl<'a> Set<'a> {
         Ok(longest)
     }
 
-    /// Runs `work` beside a writer at the leader and one at a follower. Also returns their longest waits, in milliseconds.
+    /// Runs `work` beside a writer at the leader and one at a follower. Also returns their longest waits, in
+    /// milliseconds.
     fn under_load<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, [u128; 2])> {
         let is_over = &AtomicBool::new(false);
         thread::scope(|scope| {
@@ -158,7 +163,8 @@ impl<'a> Set<'a> {
         })
     }
 
-    /// Waits for the checkpoints. Returns their bytes for each byte of log, at the follower that saves most often.
+    /// Waits for the checkpoints. Returns their bytes for each byte of log, at the follower that saves most
+    /// often.
     fn watch_checkpoints(&self) -> Result<f64> {
         // For each follower, the size of each checkpoint by its decree.
         let mut seen = [BTreeMap::new(), BTreeMap::new()];
@@ -243,7 +249,8 @@ fn signal(member: &Member, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Freezes a member until the others have deleted the logs that it needs. Its memory then peaks while it loads a copy.
+/// Freezes a member until the others have deleted the logs that it needs. Its memory then peaks while it
+/// loads a copy.
 fn measure_copy(set: &Set<'_>) -> Result<String> {
     let (late, leader) = (&set.members[2], set.directory_of(0));
     set.settle()?;

@@ -1,9 +1,10 @@
-//! `cargo xtask languages`: `Replicated` in Rust, C++ and C#, as one set under a checked load, or side by side for their speed.
-//! The same members and load also age a set.
+//! `cargo xtask languages`: `Replicated` in Rust, C++ and C#, as one set under a checked load, or side by
+//! side for their speed. The same members and load also age a set.
 //!
-//! Each language has a member with four sums. A command is a key of one byte, an amount of eight, and padding; its answer is the sum
-//! before. The arguments of a member are its settings as `NAME=VALUE`. With the variable `RESTORE` it first restores that backup. It
-//! ends in order with its input. Each line there is a tag and one of these calls, which run beside each other:
+//! Each language has a member with four sums. A command is a key of one byte, an amount of eight, and
+//! padding; its answer is the sum before. The arguments of a member are its settings as `NAME=VALUE`. With
+//! the variable `RESTORE` it first restores that backup. It ends in order with its input. Each line there is
+//! a tag and one of these calls, which run beside each other:
 //!
 //! | call | its value |
 //! |---|---|
@@ -161,7 +162,8 @@ pub(crate) fn large(args: &LargeArgs) -> Result<bool> {
     args.measure(&programs).map(|()| true)
 }
 
-/// Ages a set with this percentage of the events. No member has a sanitizer or a garbage collector, whose memory would hide a leak.
+/// Ages a set with this percentage of the events. No member has a sanitizer or a garbage collector, whose
+/// memory would hide a leak.
 pub(crate) fn age(percent: u32) -> Result<bool> {
     let library = build_rust("sums", false)?;
     let rust = || Program::native("Rust", library.join("examples/sums"));

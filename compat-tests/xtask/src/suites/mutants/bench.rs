@@ -51,7 +51,8 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    /// Copies the sources. A file that is the same already keeps its time, so that nothing is compiled anew for it.
+    /// Copies the sources. A file that is the same already keeps its time, so that nothing is compiled anew
+    /// for it.
     pub(super) fn new() -> Result<Bench> {
         let place = root().join("target/mutation");
         let bench = Bench { tree: place.join("tree"), build: place.join("build") };
@@ -107,7 +108,8 @@ impl Bench {
         }
     }
 
-    /// Runs one unit test, which has its package in front: `rsl-core-storage tests::x`. A name that no test has is green.
+    /// Runs one unit test, which has its package in front: `rsl-core-storage tests::x`. A name that no test
+    /// has is green.
     pub(super) fn check_one(&self, test: &str) -> Result<Verdict> {
         let (package, name) = test.split_once(' ').with_context(|| format!("{test}: no package"))?;
         self.run_unit_tests(&[package], &["--exact", name])

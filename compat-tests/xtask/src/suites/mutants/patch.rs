@@ -58,8 +58,8 @@ pub(super) struct Mutant {
 }
 
 impl Mutant {
-    /// Takes a patch file apart: `Breaks:`, `Clauses:`, `Caught by:` and optionally `Test:`, a line each, then a unified diff
-    /// with paths from the top of the repository.
+    /// Takes a patch file apart: `Breaks:`, `Clauses:`, `Caught by:` and optionally `Test:`, a line each,
+    /// then a unified diff with paths from the top of the repository.
     pub(super) fn parse(name: &str, text: String) -> Result<Mutant> {
         let header = |key: &str| {
             let lines = text.lines().take_while(|line| !line.starts_with("--- "));

@@ -1,4 +1,5 @@
-//! The calls of openraft over TCP. All calls to a node share one connection, and those that wait together share a system call.
+//! The calls of openraft over TCP. All calls to a node share one connection, and those that wait together
+//! share a system call.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -166,7 +167,8 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// It keeps the default of one append at a time. With more in flight the appends are shorter, which is slower on loopback.
+/// It keeps the default of one append at a time. With more in flight the appends are shorter, which is slower
+/// on loopback.
 impl RaftNetworkV2<Types> for Way {
     type SnapshotData = ();
 

@@ -1,4 +1,5 @@
-//! The log and the application of an openraft node. As for raft, entries are read from memory and written to a [`Wal`].
+//! The log and the application of an openraft node. As for raft, entries are read from memory and written to
+//! a [`Wal`].
 
 use std::fmt::Debug;
 use std::io;

@@ -1,7 +1,8 @@
 //! Predicts whether a legacy replica would start on a directory, fail to initialise, or crash.
 //!
-//! The rules of the restart are those of [`legacy_model::restart`]. This module reads the files for them, with the reader of STOR-29
-//! and the checks of STOR-37 and STOR-45, including their assertions. It never writes.
+//! The rules of the restart are those of [`legacy_model::restart`]. This module reads the files for them,
+//! with the reader of STOR-29 and the checks of STOR-37 and STOR-45, including their assertions. It never
+//! writes.
 
 mod checkpoint;
 
@@ -160,7 +161,8 @@ impl Files for Reader<'_> {
                     (Kind::Prepare, round_to_page(message.encoded_len()))
                 }
                 Body::Message(decision) => (Kind::Decision, round_to_page(decision.encoded_len())),
-                // Of these the reader passes only a record that is too large to decode. It counts as an ordinary vote.
+                // Of these the reader passes only a record that is too large to decode. It counts as an
+                // ordinary vote.
                 Body::NotListed | Body::WrongKind | Body::Malformed(_) => (Kind::Vote(None), entry.len),
             };
             restart

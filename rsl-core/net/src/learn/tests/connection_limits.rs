@@ -32,8 +32,8 @@ fn silent_connections_are_closed() {
     }
 }
 
-/// A member is served before non-members that came earlier. If all threads are busy, the transfer of a non-member is
-/// ended. A member is recognized by its address or by the id in its request [HARD-103].
+/// A member is served before non-members that came earlier. If all threads are busy, the transfer of a
+/// non-member is ended. A member is recognized by its address or by the id in its request [HARD-103].
 #[test]
 fn members_are_served_first() {
     let members = vec![(MemberId::from_number(1), Ipv4Addr::new(127, 0, 9, 9))];

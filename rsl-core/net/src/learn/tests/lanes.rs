@@ -30,7 +30,8 @@ impl LearnSource for WithLanes {
     }
 }
 
-/// A checkpoint takes the lane if the server accepts it, and arrives whole either way. So does an empty answer.
+/// A checkpoint takes the lane if the server accepts it, and arrives whole either way. So does an empty
+/// answer.
 #[test]
 fn copies_take_the_lane() {
     let content: Vec<u8> = (0..1_000_001_u32).map(|at| at.to_le_bytes()[1]).collect();

@@ -49,8 +49,8 @@ fn read_all(input: impl Read) -> (Vec<Record>, bool, u64) {
     }
 }
 
-/// The client reads Vote, Prepare and decision records of all versions, and replaced votes too. The contents of the
-/// padding [STOR-12] and the sizes of the received pieces do not matter [WIRE-36] [XFER-22].
+/// The client reads Vote, Prepare and decision records of all versions, and replaced votes too. The contents
+/// of the padding [STOR-12] and the sizes of the received pieces do not matter [WIRE-36] [XFER-22].
 #[test]
 fn a_vote_stream_is_read_record_by_record() {
     struct Drip<'a>(&'a [u8]);
@@ -68,8 +68,8 @@ fn a_vote_stream_is_read_record_by_record() {
     assert_eq!(read_all(io::empty()), (vec![], true, 0));
 }
 
-/// An incomplete, malformed, zero or unexpected record, or one with a wrong checksum, ends the transfer as failed.
-/// The earlier records stay valid [WIRE-39] [XFER-7] [XFER-22].
+/// An incomplete, malformed, zero or unexpected record, or one with a wrong checksum, ends the transfer as
+/// failed. The earlier records stay valid [WIRE-39] [XFER-7] [XFER-22].
 #[test]
 fn a_bad_record_ends_the_attempt() {
     let (expected, stream) = records();
@@ -137,7 +137,8 @@ fn memory_follows_the_bytes_of_a_record() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Whatever a stream contains, the client does not panic and returns only a prefix of complete records [WIRE-39].
+    /// Whatever a stream contains, the client does not panic and returns only a prefix of complete
+    /// records [WIRE-39].
     #[test]
     fn damaged_streams_give_a_prefix(at in 0usize..30_000, flip in 1u8.., cut in 0usize..30_000) {
         let (expected, mut stream) = records();
@@ -148,8 +149,8 @@ proptest! {
         let (found, _, offset) = read_all(&stream[..]);
         prop_assert!(offset <= stream.len() as u64);
         for (found, expected) in found.iter().zip(&expected) {
-            // A changed byte in the padding has no effect. One in a record changes its checksum field or makes the
-            // record invalid.
+            // A changed byte in the padding has no effect. One in a record changes its checksum field or
+            // makes the record invalid.
             prop_assert_eq!(found, expected);
         }
     }

@@ -25,7 +25,8 @@ impl LearnSource for Protected {
     }
 }
 
-/// A status and a large checkpoint arrive whole. The end of the stream is that of the socket [WIRE-44] [TLS-25] [TLS-26] [TLS-27].
+/// A status and a large checkpoint arrive whole. The end of the stream is that of the
+/// socket [WIRE-44] [TLS-25] [TLS-26] [TLS-27].
 #[test]
 fn answers_arrive_encrypted() {
     let authority = Authority::new("root");

@@ -83,8 +83,8 @@ fn as_people_save_it(text: &str) -> Vec<Vec<u8>> {
     forms
 }
 
-/// Settings are refused as a whole: earlier ones stay in force, and without earlier ones there is no connection at all
-/// [TLS-4] [TLS-7] [TLS-8] [HARD-704] [HARD-707] [DEC-7].
+/// Settings are refused as a whole: earlier ones stay in force, and without earlier ones there is no
+/// connection at all [TLS-4] [TLS-7] [TLS-8] [HARD-704] [HARD-707] [DEC-7].
 #[test]
 fn a_refused_call_changes_nothing() {
     let (authority, place) = (Authority::new("root"), Place::new());
@@ -188,7 +188,8 @@ fn certificates_are_found_in_any_file() {
     works(&[("own.pem", chain.as_bytes()), ("root.pem.old", authority.pem.as_bytes())]).unwrap_err();
 }
 
-/// A directory can hold damaged files and those of other programs. They are named when the own certificate is missing.
+/// A directory can hold damaged files and those of other programs. They are named when the own certificate is
+/// missing.
 #[test]
 fn unusable_files_do_not_hide_others() {
     let place = Place::new();

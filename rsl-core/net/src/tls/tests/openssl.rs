@@ -120,7 +120,8 @@ fn lists_of_version_1_and_in_bundles_count() {
     }
 }
 
-/// OpenSSL writes Latin-1 into a T61String. A certificate has one name, also if it repeats an attribute [TLS-17].
+/// OpenSSL writes Latin-1 into a T61String. A certificate has one name, also if it repeats an
+/// attribute [TLS-17].
 #[test]
 fn subjects_are_decoded() {
     let place = Place::new();
@@ -134,7 +135,8 @@ fn subjects_are_decoded() {
     }
 }
 
-/// A root has signed itself, as far as that can be checked. Its own name as the issuer is not enough [TLS-36].
+/// A root has signed itself, as far as that can be checked. Its own name as the issuer is not
+/// enough [TLS-36].
 #[test]
 fn only_self_signed_certificates_are_roots() {
     let place = Place::new();

@@ -39,8 +39,8 @@ fn pinned(peers: [Option<&Identity>; 2]) -> Rules {
     Rules { thumbprints: thumbprints.into(), ..Rules::default() }
 }
 
-/// Thumbprint A or B, and a trusted chain where that is asked for. A refusal names the certificate [TLS-17] [TLS-20] [TLS-21]
-/// [TLS-33] [HARD-710].
+/// Thumbprint A or B, and a trusted chain where that is asked for. A refusal names the
+/// certificate [TLS-17] [TLS-20] [TLS-21] [TLS-33] [HARD-710].
 #[test]
 fn thumbprints_are_accepted() {
     let (authority, foreign) = (Authority::new("root"), Authority::new("foreign"));
@@ -66,7 +66,8 @@ fn thumbprints_are_accepted() {
     judge(&policy(long, &[&authority]), &a, PeerRole::Client).unwrap();
 }
 
-/// The subject counts only together with the signature of a listed issuer [TLS-17] [TLS-18] [HARD-711] [HARD-714].
+/// The subject counts only together with the signature of a listed
+/// issuer [TLS-17] [TLS-18] [HARD-711] [HARD-714].
 #[test]
 fn subjects_need_their_issuer() {
     let (authority, impostor) = (Authority::new("root"), Authority::new("root"));

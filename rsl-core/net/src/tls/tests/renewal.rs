@@ -20,7 +20,8 @@ fn shown_at(tls: &Tls, seconds: u64) -> u64 {
     tls.certificate_expires().unwrap().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// A directory with certificates of the subject "member" that end in 2100 and in 2200. The second one starts in 2090.
+/// A directory with certificates of the subject "member" that end in 2100 and in 2200. The second one starts
+/// in 2090.
 fn old_and_new(authority: &Authority) -> (Place, Identity, Identity) {
     let old = authority.issue_with("member", |with| with.not_after = date_time_ymd(2100, 1, 1));
     let new = authority.issue_with("member", |with| {
@@ -32,7 +33,8 @@ fn old_and_new(authority: &Authority) -> (Place, Identity, Identity) {
     (place, old, new)
 }
 
-/// The certificate of thumbprint A is shown until just before it ends, although no file changes [TLS-9] [TLS-11] [TLS-37].
+/// The certificate of thumbprint A is shown until just before it ends, although no file
+/// changes [TLS-9] [TLS-11] [TLS-37].
 #[test]
 fn the_successor_takes_over_in_time() {
     let authority = Authority::new("root");
@@ -69,7 +71,8 @@ fn a_subject_shows_its_latest_certificate() {
     assert_eq!(shown_at(&tls, start_of(2201)), start_of(2200), "an expired one is better than a refused one");
 }
 
-/// The successor of a certificate with a thumbprint may have a listed subject instead, beside it or in its file [TLS-11].
+/// The successor of a certificate with a thumbprint may have a listed subject instead, beside it or in its
+/// file [TLS-11].
 #[test]
 fn a_subject_succeeds_a_thumbprint() {
     let authority = Authority::new("root");

@@ -141,7 +141,8 @@ fn a_list_needs_an_issuer_that_may_sign_lists() {
     }
 }
 
-/// A list takes effect while the replica runs, also when the own certificate has gone at the same time [TLS-37].
+/// A list takes effect while the replica runs, also when the own certificate has gone at the same
+/// time [TLS-37].
 #[test]
 fn lists_are_read_again() {
     let set = Fixture::new();

@@ -1,4 +1,5 @@
-//! Tests with the chain engine of Windows. It gets a root of its own, so that the stores of the machine stay as they are.
+//! Tests with the chain engine of Windows. It gets a root of its own, so that the stores of the machine stay
+//! as they are.
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};

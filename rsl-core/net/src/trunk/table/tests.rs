@@ -105,8 +105,8 @@ proptest! {
         prop_assert!(read == written);
     }
 
-    /// Whatever a peer says in its frames, a lane holds no more than a window, confirms nothing that it has not written, and
-    /// the lane that no frame names continues [V7-28].
+    /// Whatever a peer says in its frames, a lane holds no more than a window, confirms nothing that it has
+    /// not written, and the lane that no frame names continues [V7-28].
     #[test]
     fn any_frames_keep_the_limits(
         frames in prop::collection::vec(
@@ -132,7 +132,8 @@ proptest! {
     }
 }
 
-/// A replica that reads nothing gets no more than a window, and holds up no other. When it reads, the sender is told.
+/// A replica that reads nothing gets no more than a window, and holds up no other. When it reads, the sender
+/// is told.
 #[test]
 fn a_full_lane_blocks_no_other() {
     let (mut one, mut other) = sides();
@@ -196,7 +197,8 @@ fn a_lane_ends_alone() {
     assert_eq!((other.read(1).1, other.notified().contains(&1)), (true, true));
 }
 
-/// A peer that exceeds the window, or confirms what was not written, loses that lane. Other trunks cannot speak on a lane [V7-28].
+/// A peer that exceeds the window, or confirms what was not written, loses that lane. Other trunks cannot
+/// speak on a lane [V7-28].
 #[test]
 fn impossible_frames_end_their_lane() {
     let mut side = Side::new(true);

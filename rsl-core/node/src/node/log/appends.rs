@@ -13,11 +13,11 @@ pub(crate) struct Appends {
     /// The last append, and the last one that is known to be durable.
     last: AppendSeq,
     durable: AppendSeq,
-    /// The batches whose log entries may not be durable yet. Each element holds the sequence number of the batch's last append, and the
-    /// batch's lowest decree.
+    /// The batches whose log entries may not be durable yet. Each element holds the sequence number of the
+    /// batch's last append, and the batch's lowest decree.
     unlogged: VecDeque<(AppendSeq, Decree)>,
-    /// The latest contents for the progress file. If they have yet to be written, the second value is the log append that must be durable
-    /// before that write.
+    /// The latest contents for the progress file. If they have yet to be written, the second value is the log
+    /// append that must be durable before that write.
     note: Option<(format::Progress, Option<AppendSeq>)>,
     pub(crate) outbox: Outbox,
 }
@@ -37,9 +37,10 @@ impl Appends {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
-    /// Returns the update of the progress file to write with the current batch, if any. An update that names a new log file or
-    /// configuration is written at once, before the first record in that file or configuration is acknowledged. Other updates are deferred
-    /// to a later batch, so that they delay no acknowledgement [HARD-398].
+    /// Returns the update of the progress file to write with the current batch, if any. An update that names
+    /// a new log file or configuration is written at once, before the first record in that file or
+    /// configuration is acknowledged. Other updates are deferred to a later batch, so that they delay no
+    /// acknowledgement [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
@@ -56,7 +57,8 @@ impl Appends {
         (!is_advance).then_some(new)
     }
 
-    /// Records that a batch was submitted to the log. `through` is the batch's last append, and `first_vote` is its lowest decree.
+    /// Records that a batch was submitted to the log. `through` is the batch's last append, and `first_vote`
+    /// is its lowest decree.
     pub(crate) fn submitted(&mut self, through: AppendSeq, first_vote: Option<Decree>, progress: &Progress) {
         self.last = through;
         if let Some(first) = first_vote {
@@ -65,8 +67,8 @@ impl Appends {
         }
     }
 
-    /// Records that the log is durable up to `through`, and returns the messages that can now be sent. `None` if
-    /// `through` was already durable.
+    /// Records that the log is durable up to `through`, and returns the messages that can now be sent. `None`
+    /// if `through` was already durable.
     pub(crate) fn written(
         &mut self,
         through: AppendSeq,

@@ -1,15 +1,17 @@
-//! Decides when waiting requests are passed to the engine. Without pipelining, only one log entry is in flight at a time, and requests that
-//! arrive meanwhile wait for the next entry.
+//! Decides when waiting requests are passed to the engine. Without pipelining, only one log entry is in
+//! flight at a time, and requests that arrive meanwhile wait for the next entry.
 //!
-//! A client with one request in flight sends its next request when it receives the answer. The next entry therefore waits briefly for these
-//! clients. Otherwise half of them would always miss that entry, and every request would take as long as two commits. If the clients do not
-//! send within the time of one commit, the wait is soon skipped.
+//! A client with one request in flight sends its next request when it receives the answer. The next entry
+//! therefore waits briefly for these clients. Otherwise half of them would always miss that entry, and every
+//! request would take as long as two commits. If the clients do not send within the time of one commit, the
+//! wait is soon skipped.
 //!
-//! With pipelining, new requests need not wait for the previous entry to commit. That helps if the network is the bottleneck. If the disk
-//! is the bottleneck, the next entry would only queue for the disk too, and more entries cost more writes. In that case only large entries
-//! overlap.
+//! With pipelining, new requests need not wait for the previous entry to commit. That helps if the network is
+//! the bottleneck. If the disk is the bottleneck, the next entry would only queue for the disk too, and more
+//! entries cost more writes. In that case only large entries overlap.
 //!
-//! A secondary batches the requests that it forwards in the same way. Its batch counts as in flight until the requests are committed.
+//! A secondary batches the requests that it forwards in the same way. Its batch counts as in flight until the
+//! requests are committed.
 
 mod pace;
 
@@ -22,19 +24,20 @@ use crate::engine::{Command, Role};
 use crate::shared::{RequestQueue, Taken};
 use crate::types::Instant;
 
-/// The lower and upper bound of the timeout for an entry in flight. The timeout is four times the previous commit latency. When it expires,
-/// the buffered requests move to the engine's own queue. A secondary always uses the lower bound, because a forwarded request can only time
-/// out inside the engine.
+/// The lower and upper bound of the timeout for an entry in flight. The timeout is four times the previous
+/// commit latency. When it expires, the buffered requests move to the engine's own queue. A secondary always
+/// uses the lower bound, because a forwarded request can only time out inside the engine.
 const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The maximum time to wait for clients to send their next requests, however long the last log entry took.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
-/// The maximum number of consecutive log entries that are proposed without waiting for the clients' next requests.
+/// The maximum number of consecutive log entries that are proposed without waiting for the clients' next
+/// requests.
 const MAX_SKIPPED_WAITS: u32 = 1024;
 
-/// The size at which a log entry counts as full. Above this size, the commit latency depends mostly on the size. A larger batch would gain
-/// little, and would leave the disk or the processors idle.
+/// The size at which a log entry counts as full. Above this size, the commit latency depends mostly on the
+/// size. A larger batch would gain little, and would leave the disk or the processors idle.
 const FULL_VOTE_BYTES: usize = 512 * 1024;
 
 /// The batching state of one replica.
@@ -46,21 +49,24 @@ pub(crate) struct BatchDelay {
     /// The number of requests in the current or last vote, and when they were passed to the engine.
     sent: usize,
     sent_at: Instant,
-    /// When this many requests are queued, they are sent without waiting for the log entry in flight or for more clients.
+    /// When this many requests are queued, they are sent without waiting for the log entry in flight or for
+    /// more clients.
     full: usize,
     /// The commit latency of the last log entry.
     vote: Duration,
     /// The number of further log entries that are proposed without waiting for the clients' next requests.
     rest: u32,
-    /// The backoff: if the next wait for clients times out, this many log entries are then sent without waiting.
+    /// The backoff: if the next wait for clients times out, this many log entries are then sent without
+    /// waiting.
     next_rest: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
     pace: Pace,
-    /// The time at which the buffered requests go to the engine, even if the previous entry is still in flight.
+    /// The time at which the buffered requests go to the engine, even if the previous entry is still in
+    /// flight.
     leaves_at: Option<Instant>,
-    /// A score from 0 to 8 for how often log entries have overlapped recently. It rises by 2 when an entry is proposed while another is in
-    /// flight, and falls by 1 when an entry commits.
+    /// A score from 0 to 8 for how often log entries have overlapped recently. It rises by 2 when an entry is
+    /// proposed while another is in flight, and falls by 1 when an entry commits.
     overlaps: u8,
 }
 
@@ -72,8 +78,8 @@ enum Phase {
     Due,
     /// A log entry with requests is in flight.
     Voting { until: Instant },
-    /// The last log entry is committed, and its clients are receiving their answers. The next entry waits for `wanted` requests, or for the
-    /// deadline `until`.
+    /// The last log entry is committed, and its clients are receiving their answers. The next entry waits for
+    /// `wanted` requests, or for the deadline `until`.
     Returning { wanted: usize, until: Instant },
 }
 
@@ -145,8 +151,8 @@ impl BatchDelay {
         taken
     }
 
-    /// Returns whether to pass the waiting requests to the engine while the current log entry is still in flight. If not, arranges for the
-    /// event loop to be woken once enough requests have arrived.
+    /// Returns whether to pass the waiting requests to the engine while the current log entry is still in
+    /// flight. If not, arranges for the event loop to be woken once enough requests have arrived.
     fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
         let next_at = match self.pace.next_at(now) {
@@ -157,14 +163,16 @@ impl BatchDelay {
         if waiting > 0 && now >= next_at {
             return true;
         }
-        // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by half.
+        // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by
+        // half.
         if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
         false
     }
 
-    /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full entry is proposed without delay.
+    /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full
+    /// entry is proposed without delay.
     fn full_after(&self, taken: &Taken) -> usize {
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
@@ -200,8 +208,8 @@ impl BatchDelay {
         self.is_pipelining && self.pace.is_network_bound()
     }
 
-    /// Records whether the clients sent their next requests in time. If they did not, the next waits are skipped, with exponential backoff.
-    /// A useless wait costs more time than a successful wait saves.
+    /// Records whether the clients sent their next requests in time. If they did not, the next waits are
+    /// skipped, with exponential backoff. A useless wait costs more time than a successful wait saves.
     fn learn(&mut self, came: bool) {
         if came {
             self.next_rest = (self.next_rest / 2).max(1);
@@ -211,7 +219,8 @@ impl BatchDelay {
         }
     }
 
-    /// Called when the requests that this replica forwarded to the primary have been committed or handed back.
+    /// Called when the requests that this replica forwarded to the primary have been committed or handed
+    /// back.
     pub(crate) fn forwards_ended(&mut self, now: Instant, request_queue: &RequestQueue) {
         if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
             self.await_clients(now, now.since(self.sent_at), request_queue);
@@ -226,14 +235,14 @@ impl BatchDelay {
         }
     }
 
-    /// Decides how long to delay the next log entry, so that the clients of the last entry can send their next requests. `vote` is the time
-    /// that the last entry took.
+    /// Decides how long to delay the next log entry, so that the clients of the last entry can send their
+    /// next requests. `vote` is the time that the last entry took.
     fn await_clients(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
         self.vote = vote;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
-            // While several log entries are in flight, `Pace` decides when the next one is proposed, regardless of when the earlier ones
-            // commit.
+            // While several log entries are in flight, `Pace` decides when the next one is proposed,
+            // regardless of when the earlier ones commit.
             if self.begins_early(now, request_queue) {
                 self.leaves_at = Some(now);
             }
@@ -243,9 +252,9 @@ impl BatchDelay {
         let all = self.sent.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
-        // If few requests are waiting, most clients had a request in the last log entry, and send the next one only after they get the
-        // answer. Wait for as long as that entry took. Otherwise, requests arrive independently of the answers, and five eighths of that
-        // time is enough.
+        // If few requests are waiting, most clients had a request in the last log entry, and send the next
+        // one only after they get the answer. Wait for as long as that entry took. Otherwise, requests arrive
+        // independently of the answers, and five eighths of that time is enough.
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
         let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;

@@ -36,7 +36,8 @@ pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
     !is_move(one, other) && (one.ip, one.host()) == (other.ip, other.host())
 }
 
-/// Fills in the IP address or the host name that `given` omits, if the rest agrees with its entry in `members`.
+/// Fills in the IP address or the host name that `given` omits, if the rest agrees with its entry in
+/// `members`.
 pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
     let Some(known) = members.get(given.id) else { return given.clone() };
     let name = given.host().to_ascii_lowercase();

@@ -1,5 +1,5 @@
-//! Computes the member list that results from an edit. The `rsl` tool, the APIs of all languages, and forced membership changes all use
-//! this code [V7-56].
+//! Computes the member list that results from an edit. The `rsl` tool, the APIs of all languages, and forced
+//! membership changes all use this code [V7-56].
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,14 @@ use crate::wire::admin::{Edit, MAX_LISTED};
 
 const RESTATE: &str = "cancel that change, or state all wanted members";
 
-/// The member lists of a configuration. During a membership change, the library encodes the target list in the configuration cookie. The
-/// cookies in these lists have that encoded part removed.
+/// The member lists of a configuration. During a membership change, the library encodes the target list in
+/// the configuration cookie. The cookies in these lists have that encoded part removed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) number: u32,
     pub(crate) present: MemberSet,
-    /// The target members of the membership change in progress, or the current members if there is no such change.
+    /// The target members of the membership change in progress, or the current members if there is no such
+    /// change.
     pub(crate) wanted: MemberSet,
     /// The current members, without the members and the vote that the pending change has added.
     pub(crate) before: MemberSet,
@@ -25,7 +26,8 @@ pub(crate) struct Lists {
 /// Why a requested membership change is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Misfit {
-    /// The edit would change nothing. On a first attempt, the id was probably mistyped. On a retry, the earlier attempt has succeeded.
+    /// The edit would change nothing. On a first attempt, the id was probably mistyped. On a retry, the
+    /// earlier attempt has succeeded.
     Already(String),
     Wrong(String),
 }
@@ -55,8 +57,8 @@ impl Lists {
         Lists { number: 0, present, wanted, before, has_wish: false }
     }
 
-    /// Returns whether the current or the target member list already contains `node` with the same address. If so, that address need not be
-    /// verified with a status query.
+    /// Returns whether the current or the target member list already contains `node` with the same address.
+    /// If so, that address need not be verified with a status query.
     pub(crate) fn knows(&self, node: &Node) -> bool {
         [&self.wanted, &self.present]
             .iter()
@@ -80,8 +82,8 @@ impl Lists {
             Edit::Set(nodes) => {
                 check_list(nodes).map_err(Misfit::Wrong)?;
                 members.nodes = nodes.iter().map(|node| completed(present, node)).collect();
-                // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must not
-                // remove the non-voting members.
+                // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must
+                // not remove the non-voting members.
                 let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
                 if self.has_wish && is_same(&members, &voters) && !is_same(&members, wanted) {
                     return Ok(before.clone());
@@ -95,7 +97,8 @@ impl Lists {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
                 }
-                // A membership change in progress has already added this member as non-voting. The requested edit continues that change.
+                // A membership change in progress has already added this member as non-voting. The requested
+                // edit continues that change.
                 _ => {
                     let place = self.place(node.id)?;
                     members.nodes[place] = completed(present, node);
@@ -142,8 +145,8 @@ impl Lists {
         format!("there is no member {id}: the members are {}", names(&self.present.nodes))
     }
 
-    /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter is meant to replace current
-    /// voters.
+    /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter
+    /// is meant to replace current voters.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
         let is_dropped = |node: &&Node| !votes(&self.before, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
@@ -191,7 +194,8 @@ pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
     one.nodes.len() == other.nodes.len() && one.nodes.iter().all(has)
 }
 
-/// Whether `members` already reflects the edit. Always false for a cancellation, because its result cannot be derived from the edit alone.
+/// Whether `members` already reflects the edit. Always false for a cancellation, because its result cannot be
+/// derived from the edit alone.
 #[must_use]
 pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| members.get(node.id) == Some(&completed(members, node));

@@ -1,5 +1,6 @@
-//! The primary's side of a stepwise membership change. The primary tells the requesting member whether that member knows the newest
-//! configuration, commits that member's proposed list, and carries out the steps [V7-56].
+//! The primary's side of a stepwise membership change. The primary tells the requesting member whether that
+//! member knows the newest configuration, commits that member's proposed list, and carries out the
+//! steps [V7-56].
 
 use std::sync::Arc;
 
@@ -23,9 +24,9 @@ type Rounds = Vec<(MemberId, u64)>;
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
-    /// A check in progress that this member is still the primary. Holds the term, the start of the check, and the sequence number of each
-    /// member's last `MemberNote` before that start. The primary confirms those messages once a majority has acknowledged it as primary
-    /// since the start.
+    /// A check in progress that this member is still the primary. Holds the term, the start of the check, and
+    /// the sequence number of each member's last `MemberNote` before that start. The primary confirms those
+    /// messages once a majority has acknowledged it as primary since the start.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
     /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
@@ -46,7 +47,8 @@ pub(super) struct PrimaryReport {
 }
 
 impl Leading {
-    /// Records each membership change that is passed to the engine, whether an operator or the application has requested it.
+    /// Records each membership change that is passed to the engine, whether an operator or the application
+    /// has requested it.
     pub(super) fn note_change(&mut self, core: &Engine, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
             self.proposed = Some(((core.reached().1, core.promised()), Cookie(token.0) == Cookie::OPERATOR));
@@ -60,7 +62,8 @@ impl Leading {
 
     pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> PrimaryReport {
         let Poll { now, status, lists, notes, .. } = *poll;
-        // A new configuration has to elect a primary. The primary that proposed the operator's change skips the election delay.
+        // A new configuration has to elect a primary. The primary that proposed the operator's change skips
+        // the election delay.
         if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
             cx.events.push(Event::Command(Command::AttemptPromotion));
         }
@@ -72,7 +75,8 @@ impl Leading {
             self.confirmed.clear();
             return PrimaryReport::default();
         }
-        // A member's proposed list names the configuration that it is based on. Lists based on any other configuration are ignored.
+        // A member's proposed list names the configuration that it is based on. Lists based on any other
+        // configuration are ignored.
         let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
         let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
         let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
@@ -106,8 +110,8 @@ impl Leading {
         report
     }
 
-    /// Takes the next step of a membership change, if possible. The target is the member list in `offer`, or without an offer the committed
-    /// target list. Returns what the change is waiting for.
+    /// Takes the next step of a membership change, if possible. The target is the member list in `offer`, or
+    /// without an offer the committed target list. Returns what the change is waiting for.
     fn take_step(
         &mut self,
         cx: &mut Context,
@@ -183,8 +187,8 @@ impl Leading {
             self.due_since = Some(since);
             return Obstacle::Changing;
         }
-        // The target member list is stored in the configuration cookie only if every member's release supports that. An earlier release
-        // would pass the list to the application as part of the cookie.
+        // The target member list is stored in the configuration cookie only if every member's release
+        // supports that. An earlier release would pass the list to the application as part of the cookie.
         let knows_wishes = |node: &Node| {
             let was_asked =
                 lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
@@ -192,8 +196,8 @@ impl Leading {
         };
         let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
         let (nodes, obstacle) = match step {
-            // This step would make this member the only voter, and no other member could then contradict its digest. So this member's state
-            // must be checked first [V7-65].
+            // This step would make this member the only voter, and no other member could then contradict its
+            // digest. So this member's state must be checked first [V7-65].
             Step::Change(nodes)
                 if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
             {
@@ -204,8 +208,9 @@ impl Leading {
                 self.attempts.order(cx, now, successor);
                 return Obstacle::Changing;
             }
-            // The step is blocked. Commit the target member list anyway, in a configuration change that keeps the current members. Do not
-            // commit it if the request is about to be refused because of the obstacle.
+            // The step is blocked. Commit the target member list anyway, in a configuration change that keeps
+            // the current members. Do not commit it if the request is about to be refused because of the
+            // obstacle.
             Step::Wait(obstacle) => match (&obstacle, offer) {
                 (Obstacle::Checkpoint | Obstacle::CatchUp(_) | Obstacle::NoSuccessor(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)
@@ -237,8 +242,8 @@ impl Leading {
                 .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
                 .is_ok()
             {
-                // Record the proposal now, so that the next poll does not submit it again while it is still queued. A duplicate would erase
-                // the target member list in the next configuration.
+                // Record the proposal now, so that the next poll does not submit it again while it is still
+                // queued. A duplicate would erase the target member list in the next configuration.
                 self.proposed = Some((term, true));
             }
         }

@@ -1,11 +1,15 @@
-//! Changes a set's members step by step, as an operator has requested. The code calls such a request a *wish* [V7-56].
+//! Changes a set's members step by step, as an operator has requested. The code calls such a request a
+//! *wish* [V7-56].
 //!
-//! 1. Any member takes a wish, and waits until the primary confirms that this member knows the newest configuration.
-//! 2. The member applies the edit to that configuration, and offers the resulting list. The primary ignores an offer for any other
+//! 1. Any member takes a wish, and waits until the primary confirms that this member knows the newest
 //!    configuration.
-//! 3. The primary commits the list with its first change, before it waits for anything. Each later primary continues from that record.
+//! 2. The member applies the edit to that configuration, and offers the resulting list. The primary ignores
+//!    an offer for any other configuration.
+//! 3. The primary commits the list with its first change, before it waits for anything. Each later primary
+//!    continues from that record.
 //!
-//! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering the list.
+//! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering
+//! the list.
 //!
 //! | file | job |
 //! |---|---|
@@ -55,8 +59,8 @@ const ALERT_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub(super) struct Wishes {
-    /// The member lists of the engine's current configuration. The executed configuration may lag far behind while a checkpoint is being
-    /// saved.
+    /// The member lists of the engine's current configuration. The executed configuration may lag far behind
+    /// while a checkpoint is being saved.
     lists: Lists,
     open: Vec<Open>,
     notes: Notes,
@@ -67,8 +71,8 @@ pub(super) struct Wishes {
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
     copies_at: Instant,
-    /// The decree at which the member list became readable by the legacy library again: no pending change, and no non-voting member.
-    /// Cleared when a checkpoint is requested.
+    /// The decree at which the member list became readable by the legacy library again: no pending change,
+    /// and no non-voting member. Cleared when a checkpoint is requested.
     plain_from: Option<Decree>,
 }
 
@@ -101,7 +105,8 @@ impl Poll<'_> {
         }
     }
 
-    /// Whether a member may vote and has applied nearly everything. A member of an earlier release reports only whether it may vote.
+    /// Whether a member may vote and has applied nearly everything. A member of an earlier release reports
+    /// only whether it may vote.
     fn is_ready(&self, member: MemberId) -> bool {
         let Poll { now, lists, notes, peers, .. } = *self;
         if peers.has_feature(member, Announcement::WISHES) == Some(false) {
@@ -111,8 +116,8 @@ impl Poll<'_> {
         }
     }
 
-    /// Reports the progress of each requested change to its caller. Returns the proposal to send to the primary, for the oldest request
-    /// that is not committed yet.
+    /// Reports the progress of each requested change to its caller. Returns the proposal to send to the
+    /// primary, for the oldest request that is not committed yet.
     fn follow(&self, all: &mut Vec<Open>, takes_part: bool) -> Option<WishOffer> {
         let Poll { now, own, status, lists, notes, .. } = *self;
         let view = View {
@@ -140,7 +145,8 @@ impl Poll<'_> {
 }
 
 impl Lists {
-    /// Returns the current members and, if a membership change is in progress, its target members and the `obstacle` that delays it.
+    /// Returns the current members and, if a membership change is in progress, its target members and the
+    /// `obstacle` that delays it.
     pub(super) fn shown(&self, obstacle: Option<Obstacle>) -> Wanted {
         let wanted = self.has_wish.then(|| self.wanted.clone());
         Wanted {
@@ -212,7 +218,8 @@ impl Wishes {
         !self.open.is_empty()
     }
 
-    /// Returns the current members. During a membership change, also returns the target members and what the change is waiting for.
+    /// Returns the current members. During a membership change, also returns the target members and what the
+    /// change is waiting for.
     pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
         let own = cx.settings.engine.member;
         let status = &cx.core.status();
@@ -225,8 +232,8 @@ impl Wishes {
         self.leading.note_change(&cx.core, command);
     }
 
-    /// Sends this member's `MemberNote` to the others. The primary also takes the next step of the membership change. `is_ready` is this
-    /// replica's readiness.
+    /// Sends this member's `MemberNote` to the others. The primary also takes the next step of the membership
+    /// change. `is_ready` is this replica's readiness.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context,
@@ -238,8 +245,8 @@ impl Wishes {
         let Wishes { lists, notes, open, leading, .. } = self;
         let own = cx.settings.engine.member;
         let status = &cx.core.status();
-        // Start from this member's previous `MemberNote`. If this member is the primary, that message holds the progress report that local
-        // callers read.
+        // Start from this member's previous `MemberNote`. If this member is the primary, that message holds
+        // the progress report that local callers read.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
@@ -267,8 +274,8 @@ impl Wishes {
         note.is_asking |= leading.is_asking();
         self.poll_at = None;
         if note.is_asking || (status.role != Role::Inactive && (is_asked || is_behind || lists.has_wish)) {
-            // Without a majority or a primary, a membership change can be stuck for days. So poll it frequently only while a caller is
-            // waiting.
+            // Without a majority or a primary, a membership change can be stuck for days. So poll it
+            // frequently only while a caller is waiting.
             let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
             let is_quick =
                 is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
@@ -294,11 +301,12 @@ impl Wishes {
         self.open_way_back(cx, status);
     }
 
-    /// Requests a checkpoint once the member list is readable by the legacy library again. After a rollback, that library starts from this
-    /// checkpoint, and so never replays a member list that it cannot read.
+    /// Requests a checkpoint once the member list is readable by the legacy library again. After a rollback,
+    /// that library starts from this checkpoint, and so never replays a member list that it cannot read.
     fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
         let role = status.role;
-        // Delay the checkpoint until the new configuration has its first log entry, because a member starts no election while it is saving.
+        // Delay the checkpoint until the new configuration has its first log entry, because a member starts
+        // no election while it is saving.
         let has_begun = status.accepted.ballot != Ballot::EMPTY;
         let decree =
             self.plain_from.take_if(|_| has_begun && matches!(role, Role::Primary | Role::Secondary));
@@ -315,8 +323,9 @@ impl Wishes {
         }
     }
 
-    /// Obtains a checkpoint if this member has none and a new member needs one. A secondary saves its own state. A primary copies another
-    /// member's checkpoint instead, because the primary's state may hold changes that are not replicated yet.
+    /// Obtains a checkpoint if this member has none and a new member needs one. A secondary saves its own
+    /// state. A primary copies another member's checkpoint instead, because the primary's state may hold
+    /// changes that are not replicated yet.
     fn get_checkpoint(&mut self, cx: &mut Context, now: Instant, status: &Status, is_awaited: bool) {
         let is_needed = (is_awaited || !self.blank.is_empty())
             && cx.files.current_checkpoint().is_none()

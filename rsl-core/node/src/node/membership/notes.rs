@@ -1,7 +1,8 @@
 //! The `MemberNote` messages (notes) that the members exchange during a membership change [V7-56].
 //!
-//! Each note has a sequence number, its *round*, and echoes the last round that its sender has received from each member. From the echo, a
-//! member can tell that a note was written after one of its own notes, without comparing clocks.
+//! Each note has a sequence number, its *round*, and echoes the last round that its sender has received from
+//! each member. From the echo, a member can tell that a note was written after one of its own notes, without
+//! comparing clocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use crate::wire::{Echo, MemberNote};
 /// How long a received `MemberNote` stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 
-/// A point in time, expressed in three ways: as a `MemberNote` sequence number, a clock reading and a decree. It is used to check that a
-/// peer was still alive afterwards.
+/// A point in time, expressed in three ways: as a `MemberNote` sequence number, a clock reading and a decree.
+/// It is used to check that a peer was still alive afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     round: u64,
@@ -25,8 +26,8 @@ pub(super) struct Moment {
 #[derive(Debug)]
 pub(super) struct Notes {
     own: MemberId,
-    /// The sequence number of this member's last `MemberNote`. It starts at a random value, so that replies to messages from before a
-    /// restart are ignored.
+    /// The sequence number of this member's last `MemberNote`. It starts at a random value, so that replies
+    /// to messages from before a restart are ignored.
     pub(super) round: u64,
     /// The last `MemberNote` of each member, including this member, and when it arrived.
     last: BTreeMap<MemberId, (Instant, MemberNote)>,
@@ -62,11 +63,12 @@ impl Notes {
         (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
     }
 
-    /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is 0 if the member's release
-    /// sends none.
+    /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is
+    /// 0 if the member's release sends none.
     ///
-    /// A message counts only if it was sent and received in the current configuration. An earlier message may have used an address that
-    /// has since changed, so it does not show that the two members still reach each other.
+    /// A message counts only if it was sent and received in the current configuration. An earlier message may
+    /// have used an address that has since changed, so it does not show that the two members still reach each
+    /// other.
     pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
         self.last
             .iter()
@@ -76,14 +78,16 @@ impl Notes {
             .collect()
     }
 
-    /// Returns whether the sequence numbers in `rounds` show that this member's `MemberNote` number `round`, or a later one, was received.
+    /// Returns whether the sequence numbers in `rounds` show that this member's `MemberNote` number `round`,
+    /// or a later one, was received.
     fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
-    /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The confirmation must answer a
-    /// `MemberNote` from this member with a sequence number of at least `round`. A primary with release 1.1.0 sends no confirmations, so
-    /// any of its `MemberNote` messages counts if it arrived after `since`.
+    /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The
+    /// confirmation must answer a `MemberNote` from this member with a sequence number of at least `round`. A
+    /// primary with release 1.1.0 sends no confirmations, so any of its `MemberNote` messages counts if it
+    /// arrived after `since`.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
         self.last.iter().any(|(member, (at, note))| {
             note.configuration <= number

@@ -1,9 +1,10 @@
-//! Checks a membership change before it is proposed: queries the affected members, and refuses the change if it is unsafe.
+//! Checks a membership change before it is proposed: queries the affected members, and refuses the change if
+//! it is unsafe.
 //!
-//! There are two kinds of change. An operator's change (a [`Wish`](crate::Wish)) runs in several steps, so this module queries only the
-//! members that are new or get a new address. A legacy service's direct change has only one step, so the primary queries all proposed
-//! members. The primary also grants the right to vote to members with a new directory, and refuses a change that would stop the
-//! set [HARD-395].
+//! There are two kinds of change. An operator's change (a [`Wish`](crate::Wish)) runs in several steps, so
+//! this module queries only the members that are new or get a new address. A legacy service's direct change
+//! has only one step, so the primary queries all proposed members. The primary also grants the right to vote
+//! to members with a new directory, and refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::wire::VotingStatus;
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 
-/// The configuration number and ballot under which the last change that involves non-voting members was submitted.
+/// The configuration number and ballot under which the last change that involves non-voting members was
+/// submitted.
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
@@ -48,13 +50,15 @@ pub enum ChangeRefused {
     /// The proposed list of members is invalid.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// The requested change conflicts with the current list of members. For example, it adds an existing member or changes an unknown one.
+    /// The requested change conflicts with the current list of members. For example, it adds an existing
+    /// member or changes an unknown one.
     #[error("{0}")]
     Edit(String),
     /// These members would not participate, and the others do not form a majority.
     #[error("the new set would have no majority: {}", absences(.0))]
     NoMajority(Vec<(MemberId, Absence)>),
-    /// The change adds or promotes these members, or gives them new addresses, but they would not participate in the set.
+    /// The change adds or promotes these members, or gives them new addresses, but they would not participate
+    /// in the set.
     #[error("{}", absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
@@ -78,9 +82,10 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
     absent.iter().map(|(member, why)| format!("member {member} {why}")).collect::<Vec<_>>().join("; ")
 }
 
-/// A membership change that has not been submitted to the engine yet. The caller first queries the members that [`to_ask`](Self::to_ask)
-/// returns, and passes their answers to [`review`](Self::review). It then sends new members the messages that let them vote (the engine's
-/// `introductions`), and calls [`submit`](Self::submit).
+/// A membership change that has not been submitted to the engine yet. The caller first queries the members
+/// that [`to_ask`](Self::to_ask) returns, and passes their answers to [`review`](Self::review). It then sends
+/// new members the messages that let them vote (the engine's `introductions`), and calls
+/// [`submit`](Self::submit).
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The number of the configuration that this change replaces.
@@ -124,8 +129,8 @@ impl Change {
         })
     }
 
-    /// Creates a `Change` that is used only to query `nodes`. These are the members that an operator wants to add, or to move to a new
-    /// address.
+    /// Creates a `Change` that is used only to query `nodes`. These are the members that an operator wants to
+    /// add, or to move to a new address.
     pub(crate) fn for_wish(
         number: u32,
         present: Arc<MemberSet>,
@@ -191,20 +196,21 @@ impl Change {
         if self.check == Check::Moved { !is_move(known, node) } else { is_same_place(known, node) }
     }
 
-    /// Returns the members whose address changes, each with its old address. The result is empty unless `check` is `Check::Moved`.
+    /// Returns the members whose address changes, each with its old address. The result is empty unless
+    /// `check` is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
         self.moved().filter(|_| self.check == Check::Moved).filter_map(|node| self.present.get(node.id))
     }
 
-    /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with those at the [old
-    /// addresses](Self::left_behind) (`at_old`).
+    /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with
+    /// those at the [old addresses](Self::left_behind) (`at_old`).
     ///
     /// # Errors
     /// When a member runs at both its old and its new address.
     pub fn review_moves(&self, probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
-        // Compare the identities of the answering processes, because one process may answer at both the old and the new address, as when a
-        // host name replaces an IP address. A legacy replica reports no such identity, so it may answer at
-        // its old address only if that stays in its entry.
+        // Compare the identities of the answering processes, because one process may answer at both the old
+        // and the new address, as when a host name replaces an IP address. A legacy replica reports no such
+        // identity, so it may answer at its old address only if that stays in its entry.
         let process = |probes: &[Probe], member| {
             let (status, word) = probes.iter().find(|(id, _)| *id == member)?.1?;
             (status.header.member == member).then_some(word.map(|word| word.incarnation))
@@ -225,14 +231,15 @@ impl Change {
         if twice.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(twice)) }
     }
 
-    /// Returns the members that the primary must ask for their status before the change. `own` is the primary's id.
+    /// Returns the members that the primary must ask for their status before the change. `own` is the
+    /// primary's id.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
         let asks_all = self.check > Check::Nothing || has_non_voting(&self.members) || self.adds_ipv6();
         if !asks_all && self.added().next().is_none() {
             return Vec::new();
         }
-        // Query the existing members too. An existing member with a new directory may still be waiting for the right to vote, and the added
-        // members cannot grant that right.
+        // Query the existing members too. An existing member with a new directory may still be waiting for
+        // the right to vote, and the added members cannot grant that right.
         let connected = connected();
         let is_asked = |node: &&Node| match self.present.get(node.id) {
             Some(known) if node.id == own => asks_all && known != *node,
@@ -242,7 +249,8 @@ impl Change {
         self.members.nodes.iter().filter(is_asked).collect()
     }
 
-    /// Checks the members' answers. `introduce` passes them to [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
+    /// Checks the members' answers. `introduce` passes them to
+    /// [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
     ///
     /// # Errors
     /// When the change must not be proposed.
@@ -267,13 +275,14 @@ impl Change {
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
         if state.stored.is_on() && !is_kept {
-            // At least one voter of the new configuration must already have the application's state on disk. Checkpoints do not contain
-            // that state, and the removed members may be stopped at once.
+            // At least one voter of the new configuration must already have the application's state on disk.
+            // Checkpoints do not contain that state, and the removed members may be stopped at once.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        // Check that the members that did not answer support non-voting members, using the features that they last announced. Skip the
-        // existing members if the set already has non-voting members, because an earlier change has checked them.
+        // Check that the members that did not answer support non-voting members, using the features that they
+        // last announced. Skip the existing members if the set already has non-voting members, because an
+        // earlier change has checked them.
         let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
         for member in silent
             .into_iter()
@@ -290,8 +299,8 @@ impl Change {
         Ok(())
     }
 
-    /// Like [`review`](Self::review), for the members that an operator's request (a [`Wish`](crate::Wish)) adds or moves to a new address.
-    /// Returns the feature bits of those members.
+    /// Like [`review`](Self::review), for the members that an operator's request (a [`Wish`](crate::Wish))
+    /// adds or moves to a new address. Returns the feature bits of those members.
     ///
     /// # Errors
     /// When such a member does not answer with the expected id, or any member would lack a feature.
@@ -307,8 +316,8 @@ impl Change {
         self.check_releases(state, &features)?;
         self.check_families()?;
         features.retain(|(member, _)| self.members.contains(*member));
-        // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change that is made in steps waits until
-        // that member is ready.
+        // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change
+        // that is made in steps waits until that member is ready.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
         if absent.is_empty() || self.check == Check::Nothing {
             Ok(features)
@@ -317,9 +326,10 @@ impl Change {
         }
     }
 
-    /// Returns the members' status replies for a second [`review`](Self::review), or `None` if none is needed. A member with a new
-    /// directory needs an [introduction](crate::engine::Engine::introductions), which is a message that grants it the right to vote. `told`
-    /// lists the members that have received one. Any other member with a new directory may be unable to vote, so its reply is removed.
+    /// Returns the members' status replies for a second [`review`](Self::review), or `None` if none is
+    /// needed. A member with a new directory needs an [introduction](crate::engine::Engine::introductions),
+    /// which is a message that grants it the right to vote. `told` lists the members that have received one.
+    /// Any other member with a new directory may be unable to vote, so its reply is removed.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
@@ -387,11 +397,12 @@ impl Change {
         Ok(())
     }
 
-    /// Submits the change, unless an earlier change that involves non-voting members is still pending. `status` returns the engine's
-    /// status.
+    /// Submits the change, unless an earlier change that involves non-voting members is still pending.
+    /// `status` returns the engine's status.
     ///
-    /// Without that check, this change could undo the earlier one, because a primary that is the only voter stays primary across a change
-    /// and keeps its queued requests. Sets without non-voting members queue their changes as the legacy library does.
+    /// Without that check, this change could undo the earlier one, because a primary that is the only voter
+    /// stays primary across a change and keeps its queued requests. Sets without non-voting members queue
+    /// their changes as the legacy library does.
     ///
     /// # Errors
     /// When the replica accepts no change at present.
@@ -405,12 +416,12 @@ impl Change {
         let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
         let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
         let is_watched = is_guarded || follows_one(*last.lock());
-        // Do not hold the lock while calling `status`. That call waits for the event loop, where a diagnostic log handler may also be
-        // calling `submit`.
+        // Do not hold the lock while calling `status`. That call waits for the event loop, where a diagnostic
+        // log handler may also be calling `submit`.
         let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
         let mut last = last.lock();
-        // Allow one membership change per `Term` (configuration number and ballot). An uncommitted change is dropped when its term ends, so
-        // it does not block later terms.
+        // Allow one membership change per `Term` (configuration number and ballot). An uncommitted change is
+        // dropped when its term ends, so it does not block later terms.
         let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
         if (is_guarded || follows_one(*last)) && !is_next {
             return Err(Refused::NotPrimary);
@@ -433,7 +444,8 @@ fn has_non_voting(members: &MemberSet) -> bool {
     members.nodes.iter().any(|node| !node.is_voting())
 }
 
-/// Decides whether the change may proceed although the `absent` members would not participate. `check` sets how strict the decision is.
+/// Decides whether the change may proceed although the `absent` members would not participate. `check` sets
+/// how strict the decision is.
 fn judge(
     present: &MemberSet,
     members: &MemberSet,
@@ -454,8 +466,8 @@ fn judge(
         |member| present.get(member).zip(members.get(member)).is_some_and(|(old, new)| !is_move(old, new));
     absent.retain(|(member, why)| {
         let has_moved = check == Check::Moved && !stays(*member);
-        // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address count only after the change, so
-        // it cannot be seen to follow the primary yet.
+        // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address
+        // count only after the change, so it cannot be seen to follow the primary yet.
         votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
     });
     if check >= Check::Newcomers && !absent.is_empty() {

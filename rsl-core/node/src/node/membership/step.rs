@@ -1,4 +1,5 @@
-//! Chooses the next safe step of a membership change, from the current members towards the target members [V7-56].
+//! Chooses the next safe step of a membership change, from the current members towards the target
+//! members [V7-56].
 //!
 //! Nothing here predicts whether the wanted voters could lead. A leaving primary hands over to one of them,
 //! which gets an *early vote* for that if it has none. Only a primary that stays takes the last step.
@@ -21,7 +22,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_forced: bool,
     /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
-    /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an entry.
+    /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an
+    /// entry.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member is able to vote, and has applied nearly all of the log.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
@@ -42,8 +44,8 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
     members.nodes.iter().filter(|node| holds(node)).map(|node| node.id).collect()
 }
 
-/// Whether `member` counts for a majority of `next`. One that moves does not, because the others may not reach
-/// its new address. A sole voter needs no others.
+/// Whether `member` counts for a majority of `next`. One that moves does not, because the others may not
+/// reach its new address. A sole voter needs no others.
 fn works(present: &MemberSet, next: &MemberSet, member: MemberId, facts: &Facts<'_>) -> bool {
     let stays = present.get(member).zip(next.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
     (facts.follows)(member) && (stays || present.voters().all(|node| node.id == member))
@@ -77,7 +79,8 @@ fn must_hand_over(wanted: &MemberSet, facts: &Facts<'_>) -> bool {
     !votes(wanted, facts.primary) && !facts.is_forced
 }
 
-/// Chooses the next step of a membership change. An early vote serves one handover, and does not outlast a wait.
+/// Chooses the next step of a membership change. An early vote serves one handover, and does not outlast a
+/// wait.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Some(successor) = facts.early_voter.filter(|member| *member != facts.primary) else {
         return step_forward(lists, wanted, facts);
@@ -107,7 +110,8 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
         change(MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() })
     };
     if !moving.is_empty() {
-        // All at once, because two members may have traded addresses. One by one, if the others would be no majority meanwhile.
+        // All at once, because two members may have traded addresses. One by one, if the others would be no
+        // majority meanwhile.
         let mut steps = std::iter::once(&moving[..]).chain(moving.chunks(1)).map(move_of);
         return steps.find(|step| matches!(step, Step::Change(_))).unwrap_or_else(|| move_of(&moving));
     }
@@ -116,14 +120,15 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     if joiners.is_empty() {
         next = wanted.clone();
     } else {
-        // All members from before the change stay until its last step, so that they are still there if the change is cancelled.
+        // All members from before the change stay until its last step, so that they are still there if the
+        // change is cancelled.
         next.nodes.retain(|node| node.is_voting() || before.contains(node.id) || wanted.contains(node.id));
         next.nodes.extend(joiners.iter().map(|node| node.voting(false)));
     }
     let earlier = ids(&next, |node| (facts.lacks_non_voting)(node.id));
     if !earlier.is_empty() {
-        // Some member's release does not support non-voting members, so new members vote at once. That is harmless if the existing members
-        // form a majority without the new ones.
+        // Some member's release does not support non-voting members, so new members vote at once. That is
+        // harmless if the existing members form a majority without the new ones.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }
@@ -138,8 +143,9 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     if !joiners.is_empty() {
         return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
     }
-    // If some member's release does not support non-voting members, new members vote at once and cannot be told apart from existing voters.
-    // A request that replaces the whole member list then waits for all voters to catch up.
+    // If some member's release does not support non-voting members, new members vote at once and cannot be
+    // told apart from existing voters. A request that replaces the whole member list then waits for all
+    // voters to catch up.
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
@@ -154,8 +160,8 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     }
 }
 
-/// The step of a leaving primary, which tries the wanted voters in turn. `None` if the release of the next one
-/// could not finish the change.
+/// The step of a leaving primary, which tries the wanted voters in turn. `None` if the release of the next
+/// one could not finish the change.
 fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
     // A primary that has the early vote itself gives no second one, and returns the leadership instead.
     let voters = if facts.early_voter.is_some() { present } else { wanted };
@@ -175,8 +181,9 @@ fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>)
     }
 }
 
-/// Whether the change to the member list `next` must wait until the primary has heard from every member. A member that has never been heard
-/// from may run the legacy library, which would count non-voting members as voters.
+/// Whether the change to the member list `next` must wait until the primary has heard from every member. A
+/// member that has never been heard from may run the legacy library, which would count non-voting members as
+/// voters.
 pub(super) fn needs_known_releases(
     lists: &Lists,
     next: &[Node],
@@ -184,9 +191,11 @@ pub(super) fn needs_known_releases(
     has_had_legacy: bool,
 ) -> bool {
     let non_voting = |nodes: &[Node]| nodes.iter().filter(|node| !node.is_voting()).count();
-    // It must remain possible to replace a dead member, so one future voter may catch up as a non-voting member. That is safe even if a
-    // legacy member counts it as a voter: with only one extra member, any majority still overlaps every majority of the real voters.
+    // It must remain possible to replace a dead member, so one future voter may catch up as a non-voting
+    // member. That is safe even if a legacy member counts it as a voter: with only one extra member, any
+    // majority still overlaps every majority of the real voters.
     let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
-    // A target member list is committed only if every member's release is known. So if there is such a list, no wait is needed.
+    // A target member list is committed only if every member's release is known. So if there is such a list,
+    // no wait is needed.
     !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
 }

@@ -14,8 +14,8 @@ use crate::types::{
 use crate::wire::admin::{Edit, MAX_LISTED};
 use crate::wire::{LogRange, MemberNote, Obstacle};
 
-/// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has a host name too, and "4hu"
-/// has only that name.
+/// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has
+/// a host name too, and "4hu" has only that name.
 fn node(word: &str) -> Node {
     let id = word[..1].parse().unwrap();
     let ip: [u8; 4] =
@@ -269,7 +269,8 @@ fn a_note_from_before_a_move_shows_no_connection() {
     assert_eq!(wishes.notes.heard(Instant(4)), [(moved, 0)]);
 }
 
-/// Member 2 has missed that member 4 was added. It must not answer that the set already has the wanted members.
+/// Member 2 has missed that member 4 was added. It must not answer that the set already has the wanted
+/// members.
 #[test]
 fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
     let wish = Wish {

@@ -1,5 +1,5 @@
-//! Handles a requested membership change (a `Wish`) at the member that received the call. That member checks the request against the newest
-//! configuration, offers it to the primary, and watches its progress [V7-56].
+//! Handles a requested membership change (a `Wish`) at the member that received the call. That member checks
+//! the request against the newest configuration, offers it to the primary, and watches its progress [V7-56].
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
 use crate::wire::{Obstacle, WishOffer};
 
-/// A membership change is refused only after an obstacle has lasted this long, because a new primary needs time to hear from all members.
+/// A membership change is refused only after an obstacle has lasted this long, because a new primary needs
+/// time to hear from all members.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The progress of a requested membership change.
@@ -39,14 +40,16 @@ pub struct Wish {
     pub edit: Edit,
     /// Makes the new configuration cookie. `None` keeps the present cookie.
     pub cookie: Option<CookieMaker>,
-    /// The caller is retrying after an attempt without a result. So it is not an error if the member is already added or removed.
+    /// The caller is retrying after an attempt without a result. So it is not an error if the member is
+    /// already added or removed.
     pub is_repeated: bool,
     /// If true, the change proceeds even if no majority of the new voters is available.
     pub is_forced: bool,
-    /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses, with their features.
+    /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses,
+    /// with their features.
     pub newcomers: Vec<(MemberId, u64)>,
-    /// Called with the progress of the membership change several times a second. Returning false withdraws the request, unless the request
-    /// is already committed.
+    /// Called with the progress of the membership change several times a second. Returning false withdraws
+    /// the request, unless the request is already committed.
     pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
 }
 
@@ -62,12 +65,13 @@ pub(super) struct View<'a> {
     pub(super) own: MemberId,
     pub(super) status: &'a Status,
     pub(super) lists: &'a Lists,
-    /// `obstacle` is what the primary is waiting for. `asker` is the member that requested the membership change on which the primary is
-    /// working.
+    /// `obstacle` is what the primary is waiting for. `asker` is the member that requested the membership
+    /// change on which the primary is working.
     pub(super) obstacle: Obstacle,
     pub(super) asker: Option<MemberId>,
-    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments are the sequence number of a
-    /// `MemberNote` and a time. A confirmation from before that message or time does not count.
+    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments
+    /// are the sequence number of a `MemberNote` and a time. A confirmation from before that message or time
+    /// does not count.
     pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
@@ -78,15 +82,16 @@ pub(super) struct View<'a> {
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) wish: Wish,
-    /// The sequence number of the first `MemberNote` that this member sends after the change was requested, and the time of that request.
-    /// `None` once the primary has confirmed that this member knows the newest configuration.
+    /// The sequence number of the first `MemberNote` that this member sends after the change was requested,
+    /// and the time of that request. `None` once the primary has confirmed that this member knows the newest
+    /// configuration.
     unconfirmed: Option<(u64, Instant)>,
-    /// The membership change that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel` are stored as the resulting
-    /// member list.
+    /// The membership change that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel`
+    /// are stored as the resulting member list.
     goal: Option<Edit>,
     is_recorded: bool,
-    /// When the primary first reported the obstacle that blocks this membership change. The change is refused if the obstacle lasts too
-    /// long.
+    /// When the primary first reported the obstacle that blocks this membership change. The change is refused
+    /// if the obstacle lasts too long.
     blocked_since: Option<Instant>,
 }
 
@@ -95,8 +100,8 @@ impl Open {
         Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
     }
 
-    /// Advances this membership change request and returns its state. If the member list must change and `offer` is still `None`, stores in
-    /// `offer` the proposal to send to the primary.
+    /// Advances this membership change request and returns its state. If the member list must change and
+    /// `offer` is still `None`, stores in `offer` the proposal to send to the primary.
     pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
         self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
@@ -115,7 +120,8 @@ impl Open {
         let mut members = match lists.judge(&self.wish.edit) {
             Ok(members) => members,
             Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
-            // Wait instead of refusing: another member has requested a change that may not show in the configuration yet.
+            // Wait instead of refusing: another member has requested a change that may not show in the
+            // configuration yet.
             Err(_) if view.asker.is_some_and(|asker| asker != view.own) => return self.wait(view, false),
             Err(misfit) => return WishState::Invalid(misfit.into()),
         };
@@ -131,7 +137,8 @@ impl Open {
         let is_reviewed =
             |id| self.wish.is_forced || self.wish.newcomers.iter().any(|(member, _)| *member == id);
         if members.nodes.iter().any(|node| !lists.knows(node) && !is_reviewed(node.id)) {
-            // The member was in the set when the request was checked, but another change has since removed or moved it.
+            // The member was in the set when the request was checked, but another change has since removed or
+            // moved it.
             return WishState::Refused(Obstacle::Replaced);
         }
         if let Some(cookie) = &self.wish.cookie {
@@ -150,8 +157,8 @@ impl Open {
         state
     }
 
-    /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`. `is_considered` is true if the
-    /// primary is working on this request.
+    /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`.
+    /// `is_considered` is true if the primary is working on this request.
     fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
@@ -170,10 +177,12 @@ impl Open {
     }
 }
 
-/// Returns the progress of a requested membership change, once the committed target member list includes the edit `goal`.
+/// Returns the progress of a requested membership change, once the committed target member list includes the
+/// edit `goal`.
 fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let View { status, lists, own, .. } = *view;
-    // The list in an `Edit::Set` may include an existing member that is down. So for that edit, wait only until the local member is ready.
+    // The list in an `Edit::Set` may include an existing member that is down. So for that edit, wait only
+    // until the local member is ready.
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
@@ -182,11 +191,12 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     if !is_met(&lists.present, goal) || is_provisional {
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
-        // Do not report success until this member has executed the change, because the caller may next ask this member for the member list.
+        // Do not report success until this member has executed the change, because the caller may next ask
+        // this member for the member list.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
-        // This member was removed, so the caller may stop it next. Report success only once the new configuration is running, because until
-        // then no other member may know of the change.
+        // This member was removed, so the caller may stop it next. Report success only once the new
+        // configuration is running, because until then no other member may know of the change.
         let has_begun = status.defunct >= lists.number.saturating_sub(1);
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {

@@ -1,9 +1,10 @@
-//! Checks that the connections to the peers deliver messages. A successful TCP write does not prove that: a proxy may have lost its onward
-//! connection.
+//! Checks that the connections to the peers deliver messages. A successful TCP write does not prove that: a
+//! proxy may have lost its onward connection.
 //!
-//! Only an answer on the same connection proves delivery. After an unanswered question the replica sends a status query, which every member
-//! answers at once. If that query gets no answer either and no bytes move, the replica replaces the connection. Whenever a connection has
-//! ended, the engine resends its unanswered messages.
+//! Only an answer on the same connection proves delivery. After an unanswered question the replica sends a
+//! status query, which every member answers at once. If that query gets no answer either and no bytes move,
+//! the replica replaces the connection. Whenever a connection has ended, the engine resends its unanswered
+//! messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +16,15 @@ use crate::node::right_to_vote::REPEAT_INTERVAL;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
 
-/// The minimum time that a connection must be silent before it is replaced. It is long enough to tolerate one or two lost packets.
+/// The minimum time that a connection must be silent before it is replaced. It is long enough to tolerate one
+/// or two lost packets.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
 /// The pause before the second resend to a peer that answers nothing. Each further pause is twice as long.
 const FIRST_RESEND_PAUSE: Duration = Duration::from_millis(20);
 /// The interval between `Receipt` messages, which tell a peer that its large message is still arriving.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
-/// The slowest transfer speed to assume for a peer that sends no `Receipt` messages, in microseconds per byte. This equals 1 Mbit/s.
+/// The slowest transfer speed to assume for a peer that sends no `Receipt` messages, in microseconds per
+/// byte. This equals 1 Mbit/s.
 const MAX_MICROS_PER_BYTE: u64 = 8;
 
 /// An action to take on a silent or closed connection.
@@ -43,7 +46,8 @@ struct Silence {
 struct Link {
     /// What the peer has announced in its last answer.
     announcement: Option<Announcement>,
-    /// When the last answer arrived on the current connection. `None` until the peer has answered the greeting.
+    /// When the last answer arrived on the current connection. `None` until the peer has answered the
+    /// greeting.
     answered_at: Option<Instant>,
     silence: Option<Silence>,
     /// When to tell the engine that the connection has ended, and the backoff delay for the next such event.
@@ -65,7 +69,8 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Links {
     links: BTreeMap<MemberId, Link>,
-    /// How long the replica waits for an answer before it sends a probe, and then for the answer to the probe.
+    /// How long the replica waits for an answer before it sends a probe, and then for the answer to the
+    /// probe.
     patience: Duration,
     /// No link has a deadline before this time.
     due_at: Option<Instant>,
@@ -121,8 +126,8 @@ impl Links {
         }
     }
 
-    /// Limits the size of log entries to the lowest limit of any member, because a member closes the connection if it receives a larger
-    /// packet.
+    /// Limits the size of log entries to the lowest limit of any member, because a member closes the
+    /// connection if it receives a larger packet.
     pub(crate) fn agree_on_limit(&self, cx: &mut Context, now: Instant) {
         let own = cx.settings.engine.max_vote_len;
         for (limit, member) in self.limits().filter(|(limit, _)| *limit != own) {
@@ -134,20 +139,23 @@ impl Links {
         }
     }
 
-    /// Like [`moved`](Self::moved), but also schedules a receipt, which tells the member that its long message is arriving.
+    /// Like [`moved`](Self::moved), but also schedules a receipt, which tells the member that its long
+    /// message is arriving.
     pub(crate) fn note_traffic(&mut self, now: Instant, member: MemberId) {
         self.moved(now, member);
         self.moving.push(member);
     }
 
-    /// Returns the maximum size of a log entry that each peer accepts, for the peers that have announced a limit.
+    /// Returns the maximum size of a log entry that each peer accepts, for the peers that have announced a
+    /// limit.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
         self.links
             .iter()
             .filter_map(|(member, link)| Some((link.announcement?.max_vote_len?.get().into(), *member)))
     }
 
-    /// Starts the reply timeout for each recipient, if `message` expects a reply. Only outbound connections are tracked.
+    /// Starts the reply timeout for each recipient, if `message` expects a reply. Only outbound connections
+    /// are tracked.
     pub(crate) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
         let peers = match to {
             Destination::Connection(_) => return,
@@ -170,15 +178,16 @@ impl Links {
     /// Starts the wait for the answer to a probe of this member.
     pub(crate) fn expect_answer(&mut self, now: Instant, member: MemberId) {
         let until = now + self.patience;
-        // Start no timeout if the peer has never replied on this connection. Its messages may be refused or undecodable, and reconnecting
-        // would not help.
+        // Start no timeout if the peer has never replied on this connection. Its messages may be refused or
+        // undecodable, and reconnecting would not help.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
             link.silence.get_or_insert(Silence { until, is_probed: false });
             self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
         }
     }
 
-    /// Records a reply on the connection to a member. Returns whether the reply announces a new maximum size for log entries.
+    /// Records a reply on the connection to a member. Returns whether the reply announces a new maximum size
+    /// for log entries.
     pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
         link.silence = None;
@@ -193,38 +202,43 @@ impl Links {
         limit(link) != before
     }
 
-    /// Whether the connection to this member needs a probe. Secondaries send each other only summaries, which nobody answers, so nothing
-    /// else would reveal a dead connection. Legacy members get no summaries and log each query, so they are not probed periodically.
+    /// Whether the connection to this member needs a probe. Secondaries send each other only summaries, which
+    /// nobody answers, so nothing else would reveal a dead connection. Legacy members get no summaries and
+    /// log each query, so they are not probed periodically.
     pub(crate) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
         let is_stale = |at| now.since(at) >= REPEAT_INTERVAL && self.summarized_process(member).is_some();
         self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
     }
 
-    /// The incarnation (process identifier) of the replica at this member's address, if its release supports `Summary` messages.
+    /// The incarnation (process identifier) of the replica at this member's address, if its release supports
+    /// `Summary` messages.
     pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
         announcement.voting_status.map(|_| announcement.incarnation)
     }
 
-    /// Returns the incarnation (process identifier) of the replica that answers at this member's address, whichever release it runs.
+    /// Returns the incarnation (process identifier) of the replica that answers at this member's address,
+    /// whichever release it runs.
     pub(crate) fn process(&self, member: MemberId) -> Option<u64> {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
 
-    /// Whether the process that last answered at this member's address runs a release without `Summary` messages.
+    /// Whether the process that last answered at this member's address runs a release without `Summary`
+    /// messages.
     pub(crate) fn is_earlier_release(&self, member: MemberId) -> bool {
         self.process(member).is_some() && self.summarized_process(member).is_none()
     }
 
-    /// Extends the reply timeout for `member`, because the reply may be queued behind a large message that is still being sent or received.
+    /// Extends the reply timeout for `member`, because the reply may be queued behind a large message that is
+    /// still being sent or received.
     pub(crate) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
             *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
         }
     }
 
-    /// Whether to tell the peer now that its long message is arriving. No such receipt is sent while packets are
-    /// queued, because it would arrive too late.
+    /// Whether to tell the peer now that its long message is arriving. No such receipt is sent while packets
+    /// are queued, because it would arrive too late.
     pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
         let Some(link) = self.links.get_mut(&peer.member) else { return false };
         let is_due = link.has_receipts() && link.receipt_at <= now && peer.unsent == 0;
@@ -234,8 +248,8 @@ impl Links {
         is_due
     }
 
-    /// Schedules the resend after a connection has ended. The backoff avoids sending the same long message over and over to a peer that
-    /// closes every connection.
+    /// Schedules the resend after a connection has ended. The backoff avoids sending the same long message
+    /// over and over to a peer that closes every connection.
     pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
         link.silence = None;
@@ -247,8 +261,9 @@ impl Links {
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }
 
-    /// Returns the actions that are due for silent connections. Skips connections that are closed or have unsent packets, because a probe
-    /// would only wait in the queue. The send timeout handles those connections.
+    /// Returns the actions that are due for silent connections. Skips connections that are closed or have
+    /// unsent packets, because a probe would only wait in the queue. The send timeout handles those
+    /// connections.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
@@ -280,8 +295,8 @@ pub(crate) fn probe(core: &Engine, member: MemberId) -> Action {
     Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 
-/// Whether a message of this kind expects an answer. The kinds below are excluded, because an idle set would otherwise send probes all the
-/// time.
+/// Whether a message of this kind expects an answer. The kinds below are excluded, because an idle set would
+/// otherwise send probes all the time.
 const fn is_question(kind: Kind) -> bool {
     !matches!(
         kind,

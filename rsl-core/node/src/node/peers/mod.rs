@@ -1,4 +1,5 @@
-//! The other members: the connections to them, what their releases can do, and which of them may be the source of a copy.
+//! The other members: the connections to them, what their releases can do, and which of them may be the
+//! source of a copy.
 
 mod links;
 mod pipelining;

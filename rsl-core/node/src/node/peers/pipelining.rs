@@ -1,4 +1,5 @@
-//! Decides when a set turns on pipelining (several votes in flight, protocol version 7). Legacy members cannot participate afterwards.
+//! Decides when a set turns on pipelining (several votes in flight, protocol version 7). Legacy members
+//! cannot participate afterwards.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use crate::node::right_to_vote::IdentityState;
 use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
 
-/// The first primary of a set waits this long for a connected founder to show that it does not run the legacy library.
+/// The first primary of a set waits this long for a connected founder to show that it does not run the legacy
+/// library.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -15,7 +17,8 @@ pub(crate) struct PipeliningSwitch {
     /// The setting `pipelining` is on, or the set was founded with pipelining.
     is_wanted: bool,
     is_wanted_by_founders: bool,
-    /// The end of the founding period, in which a new set may still turn on pipelining because of `found_with_pipelining`.
+    /// The end of the founding period, in which a new set may still turn on pipelining because of
+    /// `found_with_pipelining`.
     founds_until: Instant,
 }
 
@@ -28,11 +31,12 @@ impl PipeliningSwitch {
         }
     }
 
-    /// Returns whether a primary may start pipelining now, or `None` if there is nothing to decide. Pipelining may start if the operator
-    /// wants it, and if all other members are connected and support protocol version 7. A new set does not wait for its last founder.
+    /// Returns whether a primary may start pipelining now, or `None` if there is nothing to decide.
+    /// Pipelining may start if the operator wants it, and if all other members are connected and support
+    /// protocol version 7. A new set does not wait for its last founder.
     ///
-    /// The decision is made in every role, because a replica proposes its first entry in the same loop iteration in which it becomes
-    /// primary.
+    /// The decision is made in every role, because a replica proposes its first entry in the same loop
+    /// iteration in which it becomes primary.
     pub(crate) fn may_begin(
         &mut self,
         now: Instant,
@@ -40,7 +44,8 @@ impl PipeliningSwitch {
         identity: &IdentityState,
         environment: &dyn Environment,
     ) -> Option<bool> {
-        // Each configuration begins without pipelining, so a set that was founded with pipelining has to turn it on again.
+        // Each configuration begins without pipelining, so a set that was founded with pipelining has to turn
+        // it on again.
         self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;
         if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
             return None;
@@ -49,8 +54,8 @@ impl PipeliningSwitch {
         if is_new && core.role() == Role::Primary {
             self.founds_until = now + FOUNDING_PERIOD;
         }
-        // After the founding period, pipelining starts only if the `pipelining` setting is on. Starting it automatically would keep the
-        // operator from moving a founder back to the legacy library.
+        // After the founding period, pipelining starts only if the `pipelining` setting is on. Starting it
+        // automatically would keep the operator from moving a founder back to the legacy library.
         let is_wanted = self.is_wanted || now < self.founds_until;
         Some(
             (is_new && !environment.has_legacy_peers())

@@ -13,8 +13,8 @@ use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::Announcement;
 
-/// The founding of a set counts as in progress for this long after the first election, because protocol version 7 starts only a few entries
-/// later.
+/// The founding of a set counts as in progress for this long after the first election, because protocol
+/// version 7 starts only a few entries later.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 /// A feature that a set can use from its founding, and that the legacy library lacks.
@@ -42,7 +42,8 @@ impl Obstacle {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
-            // These features have no bit in the announcement, so only the legacy library, which announces nothing, is known to lack them.
+            // These features have no bit in the announcement, so only the legacy library, which announces
+            // nothing, is known to lack them.
             Obstacle::Ipv6 | Obstacle::StateOnDisk => features == 0,
         }
     }
@@ -151,8 +152,8 @@ pub(crate) enum Founding {
 }
 
 impl Founding {
-    /// Warns once if a founder is absent when the set is founded, and the set uses a feature that the legacy library lacks. That founder
-    /// may still run the legacy library.
+    /// Warns once if a founder is absent when the set is founded, and the set uses a feature that the legacy
+    /// library lacks. That founder may still run the legacy library.
     pub(crate) fn watch(&mut self, cx: &Context, identity: &IdentityState, turn: Turn<'_>) {
         let now = turn.now;
         match *self {
@@ -192,8 +193,8 @@ impl Founding {
         }
     }
 
-    /// Returns why a member with these features cannot follow the set, if it cannot. The text is a sentence without a subject, so the
-    /// caller must put the member's name in front.
+    /// Returns why a member with these features cannot follow the set, if it cannot. The text is a sentence
+    /// without a subject, so the caller must put the member's name in front.
     fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
         let usage = Usage {

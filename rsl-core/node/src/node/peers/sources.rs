@@ -1,4 +1,5 @@
-//! The members from which a checkpoint or a state may be copied, and which of their checkpoints are new enough [XFER-26].
+//! The members from which a checkpoint or a state may be copied, and which of their checkpoints are new
+//! enough [XFER-26].
 
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
@@ -10,8 +11,9 @@ use crate::storage::OpenMode;
 use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
 
-/// Additional sources for a replica that lacks its state: the learn ports of the replicas that invited it to join. After a membership
-/// change, only the removed members may have a state. Removed members keep sending invitations until the new members commit an entry.
+/// Additional sources for a replica that lacks its state: the learn ports of the replicas that invited it to
+/// join. After a membership change, only the removed members may have a state. Removed members keep sending
+/// invitations until the new members commit an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
 
@@ -25,7 +27,8 @@ impl Inviters {
         limits: &Limits,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        // If this replica has no set identity, the sender's id and address must match a member that is listed in this replica's checkpoint.
+        // If this replica has no set identity, the sender's id and address must match a member that is listed
+        // in this replica's checkpoint.
         let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
         let own = *state.set_identity.lock();
         let is_of_this_set = match own {
@@ -38,14 +41,15 @@ impl Inviters {
         }
     }
 
-    /// Removes and returns the addresses of the replicas that have sent an invitation. Each address is used only once, because another set
-    /// may take it over later.
+    /// Removes and returns the addresses of the replicas that have sent an invitation. Each address is used
+    /// only once, because another set may take it over later.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.0.drain(..)
     }
 }
 
-/// Describes a checkpoint copy that the application has requested: the peers to ask, and the conditions that the checkpoint must meet.
+/// Describes a checkpoint copy that the application has requested: the peers to ask, and the conditions that
+/// the checkpoint must meet.
 #[derive(Debug)]
 pub struct Sources {
     /// The learn ports of the peers.
@@ -64,8 +68,8 @@ pub struct Sources {
 pub enum Offer {
     /// Send this request to the peer, and copy the checkpoint that the peer returns.
     Copy(Box<Message>, CheckpointInfo),
-    /// Both this replica and the peer have only the checkpoint that was written at bootstrap. As the legacy library does, keep the existing
-    /// file and report success.
+    /// Both this replica and the peer have only the checkpoint that was written at bootstrap. As the legacy
+    /// library does, keep the existing file and report success.
     Same(CheckpointInfo),
     /// The peer's checkpoint is too old. Ask another peer.
     TooOld,

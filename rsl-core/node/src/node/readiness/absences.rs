@@ -1,4 +1,5 @@
-//! Warns about members that the set cannot count on. After a few election delays, both the member and the primary log the cause.
+//! Warns about members that the set cannot count on. After a few election delays, both the member and the
+//! primary log the cause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +67,8 @@ impl Absences {
         self.check_at
     }
 
-    /// Records an absent member's reply, if it is not an acknowledgement, so that the warning can explain the absence.
+    /// Records an absent member's reply, if it is not an acknowledgement, so that the warning can explain the
+    /// absence.
     pub(crate) fn hear(&mut self, now: Instant, message: &Message) {
         let (promised, follows) = match message {
             Message::NotAccepted(header) => (header.ballot, true),
@@ -78,7 +80,8 @@ impl Absences {
         }
     }
 
-    /// Checks this replica and, at the primary, the other members. `unready` is the reason why this replica is not ready, if any.
+    /// Checks this replica and, at the primary, the other members. `unready` is the reason why this replica
+    /// is not ready, if any.
     pub(crate) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
         self.check_at = now + CHECK_INTERVAL;
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();

@@ -13,8 +13,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Lag {
     /// Decrees that wait for execution, and when each was chosen.
     samples: VecDeque<(Decree, Instant)>,
-    /// The last committed decree at the time when the replica became primary or secondary. The replica fetched the decrees up to here while
-    /// catching up, so their commit times are unknown.
+    /// The last committed decree at the time when the replica became primary or secondary. The replica
+    /// fetched the decrees up to here while catching up, so their commit times are unknown.
     learned: Decree,
     limits: Limits,
 }
@@ -24,8 +24,8 @@ impl Lag {
         Lag { limits, ..Lag::default() }
     }
 
-    /// Records the committed and the executed decree after an iteration of the event loop. `follows` is true if the replica was already
-    /// primary or secondary before that iteration.
+    /// Records the committed and the executed decree after an iteration of the event loop. `follows` is true
+    /// if the replica was already primary or secondary before that iteration.
     pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
         if !follows {
             self.learned = passed;

@@ -16,21 +16,23 @@ use crate::types::{Instant, MemberId};
 /// What is wrong with this replica.
 #[derive(Debug)]
 pub(crate) struct Trouble {
-    /// Describes how this replica has diverged from other members. `None` if it has not, or if a majority agrees with this replica.
+    /// Describes how this replica has diverged from other members. `None` if it has not, or if a majority
+    /// agrees with this replica.
     pub(crate) difference: Option<String>,
     pub(crate) has_other_history: bool,
     pub(crate) has_lost_files: bool,
     /// A reason for not being ready that already has its own message in the diagnostic log.
     pub(crate) reported: Option<String>,
-    /// Set while the replica waits to learn its set's identity or members. This takes precedence over the engine's reasons why the replica
-    /// is not ready.
+    /// Set while the replica waits to learn its set's identity or members. This takes precedence over the
+    /// engine's reasons why the replica is not ready.
     pub(crate) awaited_identity: Option<String>,
     /// Set while the state has yet to match an agreed digest. This is reported only if there is no other
     /// reason why the replica is not ready.
     pub(crate) awaited_check: Option<String>,
 }
 
-/// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead within an election delay.
+/// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead
+/// within an election delay.
 pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<String> {
     let of_engine =
         || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
@@ -49,8 +51,8 @@ pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: 
     })
 }
 
-/// Describes the refusal if a member that the engine is waiting for has refused this replica. The engine never sees refusals, so it would
-/// wrongly advise the operator to start that member or to vouch.
+/// Describes the refusal if a member that the engine is waiting for has refused this replica. The engine
+/// never sees refusals, so it would wrongly advise the operator to start that member or to vouch.
 fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
     | Unready::NoMajority { silent }) = why
@@ -62,7 +64,8 @@ fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
 
 /// Warns about members that have been unavailable or not ready for a while.
 pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
-    // No warning is needed for a replica that is not a member, or that has already logged why it waits for an operator.
+    // No warning is needed for a replica that is not a member, or that has already logged why it waits for an
+    // operator.
     let is_told = cx.core.role() == Role::Inactive
         || trouble.reported.is_some()
         || cx.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());

@@ -1,10 +1,11 @@
 //! Detects outdated member directories, from what the members remember about their peers [V7-46].
 //!
-//! A replica cannot tell that its directory is an old copy, or that its member has since voted from another directory. The other members
-//! can. Each directory has a counter, its *generation*, which rises whenever the member gets the right to vote. Members report their
-//! generation and how far their log reaches. If a member returns with a lower generation or a shorter log, the others refuse it and tell it
-//! why. That member then catches up before it votes. A host that is restored from a memory snapshot loses data without restarting its
-//! replica. To detect that, the messages of a running member are also compared with its earlier reports.
+//! A replica cannot tell that its directory is an old copy, or that its member has since voted from another
+//! directory. The other members can. Each directory has a counter, its *generation*, which rises whenever the
+//! member gets the right to vote. Members report their generation and how far their log reaches. If a member
+//! returns with a lower generation or a shorter log, the others refuse it and tell it why. That member then
+//! catches up before it votes. A host that is restored from a memory snapshot loses data without restarting
+//! its replica. To detect that, the messages of a running member are also compared with its earlier reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,12 @@ use crate::format::{DirectoryRecord, MemberRecord};
 use crate::types::{Decree, DirectoryId, MemberId};
 use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 
-/// An upper bound for directory generations, which is higher than any real decree. Without it, a huge value from a peer could cause an
-/// overflow when the next generation is computed.
+/// An upper bound for directory generations, which is higher than any real decree. Without it, a huge value
+/// from a peer could cause an overflow when the next generation is computed.
 const MAX_GENERATION: u64 = 1 << 62;
 
-/// Another member's report about its log: a committed decree that is durable there, and the [rank](Reach::rank) of the newest entry's
-/// ballot (0 if unknown).
+/// Another member's report about its log: a committed decree that is durable there, and the
+/// [rank](Reach::rank) of the newest entry's ballot (0 if unknown).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Held {
     pub(crate) decree: Decree,
@@ -48,22 +49,26 @@ struct Known {
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// `own` is the generation of this directory, a counter that rises whenever the member gets the right to vote. The next field is the
-    /// highest generation that any peer remembers for this member.
+    /// `own` is the generation of this directory, a counter that rises whenever the member gets the right to
+    /// vote. The next field is the highest generation that any peer remembers for this member.
     own: u64,
     remembered: Option<u64>,
-    /// The highest generation and log position that a peer expected of this directory, and that the directory did not have.
+    /// The highest generation and log position that a peer expected of this directory, and that the directory
+    /// did not have.
     unmet: Option<Demand>,
-    /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to vote.
+    /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to
+    /// vote.
     began_with: Reach,
     is_in_doubt: bool,
-    /// The other members of the configuration. `members` holds the directory generation and log position that each of them last reported.
+    /// The other members of the configuration. `members` holds the directory generation and log position that
+    /// each of them last reported.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Known>,
-    /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the reports received since this
-    /// replica started.
+    /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
+    /// reports received since this replica started.
     directories: BTreeMap<MemberId, DirectoryId>,
-    /// These two flags say what still has to be written to the identity file: a peer's new generation, or only a peer's new log position.
+    /// These two flags say what still has to be written to the identity file: a peer's new generation, or
+    /// only a peer's new log position.
     has_new_generation: bool,
     has_progress: bool,
 }
@@ -75,8 +80,8 @@ impl Generations {
             let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
             (stored.member, Known { demand, incarnation: stored.incarnation })
         };
-        // Count the entries that this member already knows it has lost as part of its log. Otherwise that known loss would make its
-        // directory look outdated.
+        // Count the entries that this member already knows it has lost as part of its log. Otherwise that
+        // known loss would make its directory look outdated.
         let reach = core.reach();
         let missing = core.has_held();
         Generations {
@@ -109,21 +114,23 @@ impl Generations {
         }
     }
 
-    /// Returns the startup log position to announce to peers. A member whose log may be incomplete announces `Reach::ALL`, because it
-    /// catches up before it votes again.
+    /// Returns the startup log position to announce to peers. A member whose log may be incomplete announces
+    /// `Reach::ALL`, because it catches up before it votes again.
     pub(crate) const fn began_with(&self) -> Reach {
         if self.is_in_doubt { Reach::ALL } else { self.began_with }
     }
 
-    /// Updates the voting status when the engine loses or regains the right to vote. Returns whether that status has changed.
+    /// Updates the voting status when the engine loses or regains the right to vote. Returns whether that
+    /// status has changed.
     pub(crate) fn follow(&mut self, core: &Engine) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }
         self.is_in_doubt = !self.is_in_doubt;
         self.began_with = Reach::ALL;
-        // Also make the new generation higher than the newest decree. The generation then exceeds all earlier generations of this member,
-        // even those that no peer has reported. A founder has no earlier generation, so it skips this step.
+        // Also make the new generation higher than the newest decree. The generation then exceeds all earlier
+        // generations of this member, even those that no peer has reported. A founder has no earlier
+        // generation, so it skips this step.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
             self.own =
                 self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
@@ -131,8 +138,8 @@ impl Generations {
         true
     }
 
-    /// Compares this directory with the generation and log position that a peer remembers for this member. Returns true if the comparison
-    /// reveals new data loss. `reach` is the current end of the log.
+    /// Compares this directory with the generation and log position that a peer remembers for this member.
+    /// Returns true if the comparison reveals new data loss. `reach` is the current end of the log.
     pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
         let (decree, reach) = match reminder.held_in_this_run {
             Some(held) => (held, reach),
@@ -154,9 +161,10 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// Returns the minimum generation and log position that the directory of the peer `caller` must have. If the peer now uses a different
-    /// directory, its generation must be higher than the remembered one. Generation 0 is exempt, because it belongs to a founder, which may
-    /// have lost nothing but its identity file.
+    /// Returns the minimum generation and log position that the directory of the peer `caller` must have. If
+    /// the peer now uses a different directory, its generation must be higher than the remembered one.
+    /// Generation 0 is exempt, because it belongs to a founder, which may have lost nothing but its identity
+    /// file.
     fn demand(&self, caller: &Caller) -> Option<Demand> {
         let Demand { generation, held } = self.members.get(&caller.member)?.demand;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
@@ -168,7 +176,8 @@ impl Generations {
         self.members.get(&caller.member).is_some_and(|known| known.incarnation == caller.incarnation)
     }
 
-    /// Whether the peer `caller` started with a lower directory generation or a shorter log than this replica remembers for that member.
+    /// Whether the peer `caller` started with a lower directory generation or a shorter log than this replica
+    /// remembers for that member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
         // For a member of an earlier release, only the length of its log is known.
@@ -178,8 +187,9 @@ impl Generations {
             && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
     }
 
-    /// Whether this message implies a shorter log than the same process has reported before. Such a message must be ignored. It does not
-    /// prove data loss, because it may just have been delayed. Only the sender can tell whether its directory is outdated.
+    /// Whether this message implies a shorter log than the same process has reported before. Such a message
+    /// must be ignored. It does not prove data loss, because it may just have been delayed. Only the sender
+    /// can tell whether its directory is outdated.
     pub(crate) fn has_shrunk(&self, caller: &Caller, message: &Message) -> bool {
         let (decree, linked_ballot) = match (message, message.kind()) {
             (Message::Vote(vote), _) => (vote.decree(), vote.is_linked().then(|| vote.ballot().id)),
@@ -192,16 +202,18 @@ impl Generations {
             _ => return false,
         };
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return false };
-        // Compare ballots only for linked entries (protocol version 7). In earlier versions, a later entry may have a lower ballot.
+        // Compare ballots only for linked entries (protocol version 7). In earlier versions, a later entry
+        // may have a lower ballot.
         let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
-        // Compare only the log position. The sender's generation may be stale, because announcements can arrive late.
+        // Compare only the log position. The sender's generation may be stale, because announcements can
+        // arrive late.
         let is_less = |demand: Demand| !demand.is_met_by(generation.max(demand.generation), reach);
         self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
     }
 
-    /// Adds to `reminder` the generation and log position that this replica remembers for the peer `caller`. Returns false if it remembers
-    /// nothing.
+    /// Adds to `reminder` the generation and log position that this replica remembers for the peer `caller`.
+    /// Returns false if it remembers nothing.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
         reminder.generation = generation;
@@ -214,8 +226,9 @@ impl Generations {
         true
     }
 
-    /// Records the directory generation and log position of the peer `caller`. The peer must have passed the sender check and must run at
-    /// its listed address. Otherwise a copy of its directory that runs elsewhere could raise these values.
+    /// Records the directory generation and log position of the peer `caller`. The peer must have passed the
+    /// sender check and must run at its listed address. Otherwise a copy of its directory that runs elsewhere
+    /// could raise these values.
     pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
@@ -232,13 +245,14 @@ impl Generations {
         }
     }
 
-    /// Forgets the directory generation of a member that runs the legacy library or an early release. Those libraries do not update the
-    /// generation.
+    /// Forgets the directory generation of a member that runs the legacy library or an early release. Those
+    /// libraries do not update the generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
-    /// Whether the identity file needs a write to store a new generation. With `counts_progress`, a peer's new log position also counts.
+    /// Whether the identity file needs a write to store a new generation. With `counts_progress`, a peer's
+    /// new log position also counts.
     pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
         self.has_new_generation || (self.has_progress && counts_progress)
     }
@@ -281,7 +295,8 @@ mod tests {
         Held { decree: Decree(decree), ballot: ballot << 32 }
     }
 
-    /// A directory of generation 5 whose log reached decree 100 at its start, uncommitted after 10, under ballot 3.
+    /// A directory of generation 5 whose log reached decree 100 at its start, uncommitted after 10, under
+    /// ballot 3.
     fn generations(is_in_doubt: bool) -> Generations {
         Generations {
             own: 5,
@@ -339,7 +354,8 @@ mod tests {
         for (began_with, is_old) in [
             (reach(10, 100, 3), true),
             (reach(10, 19, 4), true),
-            // A restart may find less committed than the process knew, and a new configuration begins without a ballot.
+            // A restart may find less committed than the process knew, and a new configuration begins without
+            // a ballot.
             (reach(10, 21, 4), false),
             (reach(20, 21, 0), false),
         ] {
@@ -349,7 +365,8 @@ mod tests {
         }
     }
 
-    /// A late message looks like a shrunken log to its receiver, but must not cost its sender the right to vote [V7-46].
+    /// A late message looks like a shrunken log to its receiver, but must not cost its sender the right to
+    /// vote [V7-46].
     #[test]
     fn a_process_whose_log_has_shrunk_is_old() {
         let (mut witness, caller) = (generations(false), process(1, 1, 5));

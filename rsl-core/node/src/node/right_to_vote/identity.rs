@@ -1,5 +1,5 @@
-//! Maintains the identity file of a running replica. Also builds the `Statement`, which tells other members this replica's configuration
-//! and history [V7-25].
+//! Maintains the identity file of a running replica. Also builds the `Statement`, which tells other members
+//! this replica's configuration and history [V7-25].
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -18,20 +18,21 @@ use crate::state_check::History;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, ListHash, Message, Reminder, Statement, Supplement};
 
-/// The minimum interval between writes of the other members' progress to the identity file. A stale value is still a valid lower bound.
+/// The minimum interval between writes of the other members' progress to the identity file. A stale value is
+/// still a valid lower bound.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// For this many election delays after startup, a replica without a set identity accepts invitations only from the members in its own list,
-/// unless all of them have already replied.
+/// For this many election delays after startup, a replica without a set identity accepts invitations only
+/// from the members in its own list, unless all of them have already replied.
 const LIST_DELAYS: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
 struct Write {
-    /// The `SetClaim` that is being written, which holds this member's state in the agreement on the set's identity. The agreement
-    /// continues once the write is durable.
+    /// The `SetClaim` that is being written, which holds this member's state in the agreement on the set's
+    /// identity. The agreement continues once the write is durable.
     claim: Option<SetClaim>,
 }
 
@@ -46,17 +47,19 @@ pub(crate) struct IdentityState {
     history: Arc<Mutex<History>>,
     /// The configuration in which the engine works.
     configuration: Configuration,
-    /// Whether this replica was primary, and which checkpoint was current, when it last announced itself to its peers.
+    /// Whether this replica was primary, and which checkpoint was current, when it last announced itself to
+    /// its peers.
     announced: (bool, Option<Decree>),
     /// The decree of the last checkpoint that the engine asked to save.
     saving: Option<Decree>,
-    /// The checkpoint that last triggered a write of the identity file. Used only while the set's identity is provisional, which means that
-    /// the set may still return to the legacy library [V7-48].
+    /// The checkpoint that last triggered a write of the identity file. Used only while the set's identity is
+    /// provisional, which means that the set may still return to the legacy library [V7-48].
     bound_to: Option<Decree>,
     /// The history hashes for the checkpoint that is being copied, as a peer has reported them.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
-    /// True if the identity file must be written before the next message is sent or the next log record is written.
+    /// True if the identity file must be written before the next message is sent or the next log record is
+    /// written.
     pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
@@ -128,21 +131,22 @@ impl IdentityState {
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
     pub(crate) fn is_adrift(&self, core: &Engine) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
-        // A member that has never voted counts as new even if its log has entries. It received those entries from a replica that had no set
-        // identity.
+        // A member that has never voted counts as new even if its log has entries. It received those entries
+        // from a replica that had no set identity.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
         self.machine.settled().is_none()
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// Returns true if the member list given at startup differs from the list recorded for `configuration`. The replica then does not
-    /// participate in that configuration, and uses the given list only to discover a later configuration [V7-54].
+    /// Returns true if the member list given at startup differs from the list recorded for `configuration`.
+    /// The replica then does not participate in that configuration, and uses the given list only to discover
+    /// a later configuration [V7-54].
     pub(crate) fn has_other_list_for(&self, configuration: u32) -> bool {
         self.files.has_other_list && configuration <= 1
     }
 
-    /// Explains to the operator why the replica waits: its list of members is not the recorded list [V7-54], or it has not yet adopted the
-    /// set identity that another member has reported [V7-45].
+    /// Explains to the operator why the replica waits: its list of members is not the recorded list [V7-54],
+    /// or it has not yet adopted the set identity that another member has reported [V7-45].
     pub(crate) fn awaited(&self, core: &Engine) -> Option<String> {
         if self.has_other_list_for(core.reached().1) {
             return Some(
@@ -165,7 +169,8 @@ impl IdentityState {
         })
     }
 
-    /// Adopts the set identity that another member has reported, without waiting for a majority, because an operator has vouched.
+    /// Adopts the set identity that another member has reported, without waiting for a majority, because an
+    /// operator has vouched.
     pub(crate) fn vouch(&mut self, now: Instant, core: &Engine, actions: &mut Vec<Action>) {
         if let Some((_, set)) = self.machine.doubts() {
             self.adopt(now, set, core, actions);
@@ -182,22 +187,23 @@ impl IdentityState {
         actions.push(self.announce(core));
     }
 
-    /// Returns whether this member may switch to the sender's set. That is allowed only after a script has deleted this member's logs and
-    /// checkpoints [V7-55].
+    /// Returns whether this member may switch to the sender's set. That is allowed only after a script has
+    /// deleted this member's logs and checkpoints [V7-55].
     pub(crate) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
 
-    /// Whether the set's identity is provisional, because the set has had legacy members and may have them again [V7-48].
+    /// Whether the set's identity is provisional, because the set has had legacy members and may have them
+    /// again [V7-48].
     pub(crate) const fn is_provisional(&self) -> bool {
         self.record.is_provisional
     }
 
     /// Returns whether this member should replace its provisional set identity with `set`.
     ///
-    /// A set may choose a new identity when its members return to the legacy library and are then swapped again. But an unrelated set that
-    /// was restored from legacy directories also has a provisional identity. To tell the two cases apart, the sender must prove that it has
-    /// the same history [V7-48].
+    /// A set may choose a new identity when its members return to the legacy library and are then swapped
+    /// again. But an unrelated set that was restored from legacy directories also has a provisional identity.
+    /// To tell the two cases apart, the sender must prove that it has the same history [V7-48].
     pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder, committed: Decree) -> bool {
         let agrees = |stated: Statement| {
             let history = self.history.lock();
@@ -223,8 +229,8 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
-    /// Returns the features that `member` last announced. They are persisted, so they stay known while the member is down, and after this
-    /// replica restarts [V7-56].
+    /// Returns the features that `member` last announced. They are persisted, so they stay known while the
+    /// member is down, and after this replica restarts [V7-56].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
@@ -235,8 +241,8 @@ impl IdentityState {
     }
 
     fn remember_releases(&mut self) {
-        // Take the members from the configuration, because `self.machine` does not know them until the first iteration of the event loop
-        // has ended.
+        // Take the members from the configuration, because `self.machine` does not know them until the first
+        // iteration of the event loop has ended.
         let members = self.configuration.members.nodes.iter().map(|node| node.id);
         let others = members.filter(|member| *member != self.record.identity.member);
         let releases =
@@ -251,10 +257,11 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
-    /// Records which founders this member or its peers have seen running. The record is kept until this member first votes.
+    /// Records which founders this member or its peers have seen running. The record is kept until this
+    /// member first votes.
     ///
-    /// Those founders may have committed entries while this member was cut off. If one of them later loses its directory, the record shows
-    /// that this founder has run before [V7-54].
+    /// Those founders may have committed entries while this member was cut off. If one of them later loses
+    /// its directory, the record shows that this founder has run before [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
@@ -269,14 +276,16 @@ impl IdentityState {
         }
     }
 
-    /// Returns a bit set of the founders that were seen running. Returns 0 if the stored bit set belongs to a different member list.
+    /// Returns a bit set of the founders that were seen running. Returns 0 if the stored bit set belongs to a
+    /// different member list.
     fn founders_met(&self) -> u64 {
         let (list, met) = self.record.met;
         if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
     }
 
-    /// Decides whether this member may found a set although its log may be incomplete. The decision depends on what the identity file
-    /// records about the member's past, and on what the other listed members report [V7-54].
+    /// Decides whether this member may found a set although its log may be incomplete. The decision depends
+    /// on what the identity file records about the member's past, and on what the other listed members
+    /// report [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
@@ -293,8 +302,8 @@ impl IdentityState {
             Founding::ListsDiffer => stated,
             _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Founding needs replies from all members here, because the set may have a history that another founder has not seen. If the
-            // local log has entries, all replies are required anyway.
+            // Founding needs replies from all members here, because the set may have a history that another
+            // founder has not seen. If the local log has entries, all replies are required anyway.
             Founding::Open | Founding::From(_)
                 if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
             {
@@ -341,7 +350,8 @@ impl IdentityState {
         self.files.set_identity(self.record.clone());
     }
 
-    /// Adds the hash of the history up to this decree to the identity file, which is written before the checkpoint is published.
+    /// Adds the hash of the history up to this decree to the identity file, which is written before the
+    /// checkpoint is published.
     pub(crate) fn prepare_save(&mut self, decree: Decree) {
         let is_unwritten = self.generations.is_unwritten(false);
         self.saving = Some(decree);
@@ -351,7 +361,8 @@ impl IdentityState {
         }
     }
 
-    /// Updates the identity record and the announcement after the engine has run. Called before any resulting vote is logged or sent.
+    /// Updates the identity record and the announcement after the engine has run. Called before any resulting
+    /// vote is logged or sent.
     pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
         if is_due {
             self.remember_releases();
@@ -377,7 +388,8 @@ impl IdentityState {
                 other.display()
             );
         }
-        // A wrong list of members is never recorded: the other members refuse a replica with such a list, so it never reaches these roles.
+        // A wrong list of members is never recorded: the other members refuse a replica with such a list, so
+        // it never reaches these roles.
         let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
         let has_voted = is_sound
             && has_own_list
@@ -392,8 +404,8 @@ impl IdentityState {
         );
         let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
         (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
-        // The set identity is provisional only while a return to the legacy library is possible. Once the set uses pipelining, no such
-        // return is possible.
+        // The set identity is provisional only while a return to the legacy library is possible. Once the set
+        // uses pipelining, no such return is possible.
         let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
         if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
             self.generations.note_unwritten();
@@ -426,8 +438,8 @@ impl IdentityState {
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
         self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
-        // Non-voting members rule out a return to the legacy library. Persist that in the identity file before the configuration's first
-        // entry.
+        // Non-voting members rule out a return to the legacy library. Persist that in the identity file
+        // before the configuration's first entry.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());
         if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
             self.write_first();
@@ -435,7 +447,8 @@ impl IdentityState {
         self.follow(core, true, actions);
     }
 
-    /// If the replica has stopped because it diverged, returns what differed and in which range of decrees. The result survives a restart.
+    /// If the replica has stopped because it diverged, returns what differed and in which range of decrees.
+    /// The result survives a restart.
     pub(crate) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
         Some((self.record.differs_in, self.record.differs?))
     }
@@ -447,8 +460,8 @@ impl IdentityState {
         self.write_first();
     }
 
-    /// Returns the next action, if any. The action either advances the agreement on the set's identity, or persists new information about
-    /// the peers.
+    /// Returns the next action, if any. The action either advances the agreement on the set's identity, or
+    /// persists new information about the peers.
     pub(crate) fn step(
         &mut self,
         now: Instant,
@@ -502,7 +515,8 @@ impl IdentityState {
         self.machine.stored(now, claim);
     }
 
-    /// Returns the action that announces this replica's current identity, configuration and history to its peers.
+    /// Returns the action that announces this replica's current identity, configuration and history to its
+    /// peers.
     pub(crate) fn announce(&mut self, core: &Engine) -> Action {
         self.announced = (core.is_primary(), self.files.current_checkpoint());
         let statement = self.statement(core, &self.history.lock());

@@ -1,7 +1,7 @@
 //! Writes of metadata: the small files in which a member directory records its own state [HARD-395].
 //!
-//! The event loop never blocks on a file. The log writer writes the metadata before the log records from the same loop iteration. Outgoing
-//! messages are held back until the metadata is durable.
+//! The event loop never blocks on a file. The log writer writes the metadata before the log records from the
+//! same loop iteration. Outgoing messages are held back until the metadata is durable.
 
 use std::{io, mem};
 
@@ -14,7 +14,8 @@ use crate::types::Position;
 /// A change to one of the metadata files in the member directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataWrite {
-    /// Removes the marker file of `rsl vouch` after its use, so that it cannot also apply to a later loss of data.
+    /// Removes the marker file of `rsl vouch` after its use, so that it cannot also apply to a later loss of
+    /// data.
     ForgetVouch,
     /// Records that the member has lost its history up to this position. `None` clears the record.
     Returning(Option<Position>),
@@ -26,7 +27,8 @@ pub enum MetadataWrite {
     Identity,
     /// Rewrites the metadata files, because they may have been deleted together with other files.
     Renew,
-    /// Persists the repairs that operators have requested: the commands to skip, and any repair that is still pending.
+    /// Persists the repairs that operators have requested: the commands to skip, and any repair that is still
+    /// pending.
     Repairs(Repairs),
 }
 
@@ -43,8 +45,8 @@ impl MetadataWrite {
             MetadataWrite::Identity => files.write_identity(),
             MetadataWrite::Repairs(repairs) => directory.write_repairs(&repairs),
             MetadataWrite::Renew => {
-                // Ignore a failure. No pending action depends on these files, and the replica must keep running until it has saved its
-                // state.
+                // Ignore a failure. No pending action depends on these files, and the replica must keep
+                // running until it has saved its state.
                 if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {
                     tracing::debug!(%error, "the small files cannot be written again");
                 }
@@ -59,7 +61,8 @@ impl MetadataWrite {
 pub(crate) struct DirectoryMetadata {
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
-    /// True if the `rsl vouch` marker file was consumed after the last directory check began. That check's result may then be stale.
+    /// True if the `rsl vouch` marker file was consumed after the last directory check began. That check's
+    /// result may then be stale.
     pub(crate) has_used_vouch: bool,
     has_relearned: bool,
     /// The writes to include in the next batch.
@@ -97,8 +100,8 @@ impl DirectoryMetadata {
         self.unwritten -= count;
     }
 
-    /// Removes from `actions` those that must wait for pending metadata writes. Once all writes are durable, reinserts them at the front of
-    /// `actions`.
+    /// Removes from `actions` those that must wait for pending metadata writes. Once all writes are durable,
+    /// reinserts them at the front of `actions`.
     pub(crate) fn hold(&mut self, actions: &mut Vec<Action>) {
         if self.unwritten > 0 {
             for action in actions.extract_if(.., |action| action.waits_for_metadata()) {
@@ -113,8 +116,8 @@ impl DirectoryMetadata {
         }
     }
 
-    /// Schedules the writes that persist whether this member may vote. These writes must finish before the replica logs a fetched record or
-    /// votes.
+    /// Schedules the writes that persist whether this member may vote. These writes must finish before the
+    /// replica logs a fetched record or votes.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !must_relearn) {

@@ -1,5 +1,5 @@
-//! The node's part of the right to vote. `engine/right_to_vote/mod.rs` in the protocol crate has the whole rule, and the invariants of
-//! what a directory remembers.
+//! The node's part of the right to vote. `engine/right_to_vote/mod.rs` in the protocol crate has the whole
+//! rule, and the invariants of what a directory remembers.
 //!
 //! | file | job |
 //! |---|---|

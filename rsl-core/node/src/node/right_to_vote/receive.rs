@@ -1,7 +1,8 @@
 //! The check of each message before the engine gets it [V7-27].
 //!
-//! The receiver checks what the sender has announced on the connection: first its set, address and list of members, then its history, then
-//! its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
+//! The receiver checks what the sender has announced on the connection: first its set, address and list of
+//! members, then its history, then its directory. If any of these does not match, the receiver drops the
+//! sender's messages and tells it why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,15 +21,16 @@ use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Statement, StatusResponse, VotingStatus,
 };
 
-/// How long a received refusal stays in effect. The refusing member repeats it every second for as long as the cause persists.
+/// How long a received refusal stays in effect. The refusing member repeats it every second for as long as
+/// the cause persists.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     /// The connections on which a refusal was sent in this second.
     told: BTreeSet<ConnectionId>,
-    /// The members whose replies were dropped because they had not passed the sender check. Once such a member passes the check, the engine
-    /// queries it again.
+    /// The members whose replies were dropped because they had not passed the sender check. Once such a
+    /// member passes the check, the engine queries it again.
     unheard: BTreeSet<MemberId>,
     /// The last time that a peer reported a different address for this replica's member id.
     elsewhere_at: Option<Instant>,
@@ -47,16 +49,17 @@ impl Refusals {
         self.other_history_at.retain(|member, _| members.contains(*member));
     }
 
-    /// Returns true for a status response from a member that recently reported a different history. The engine must not see the response,
-    /// or it would append that member's entries to the local log.
+    /// Returns true for a status response from a member that recently reported a different history. The
+    /// engine must not see the response, or it would append that member's entries to the local log.
     fn is_of_other_history(&self, now: Instant, message: &Message) -> bool {
         let refused_at = self.other_history_at.get(&message.header().member);
         message.kind() == Kind::StatusResponse
             && refused_at.is_some_and(|at| now.since(*at) < REFUSAL_LIFETIME)
     }
 
-    /// Whether to drop an outgoing invitation because another replica runs under this member id at another address. A recipient with an
-    /// empty directory would adopt this replica's list of members, which has the wrong address [V7-27].
+    /// Whether to drop an outgoing invitation because another replica runs under this member id at another
+    /// address. A recipient with an empty directory would adopt this replica's list of members, which has the
+    /// wrong address [V7-27].
     pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
         self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LIFETIME && message.kind() == Kind::Join)
     }
@@ -71,8 +74,8 @@ struct Arrival<'a> {
     caller: Option<Caller>,
     /// The sender runs at the address of `member`.
     is_there: bool,
-    /// True if the sender is a listed peer at its expected address, or an unlisted replica with this set's identity. Unlisted replicas
-    /// count because this replica may have missed a membership change.
+    /// True if the sender is a listed peer at its expected address, or an unlisted replica with this set's
+    /// identity. Unlisted replicas count because this replica may have missed a membership change.
     is_of_set: bool,
     statement: Option<&'a Statement>,
 }
@@ -95,7 +98,8 @@ impl Member {
         machine.set_adrift(is_adrift);
         machine.set_asking_list(now < identity.asks_list_until);
         let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
-        // A member with a state on disk never switches to another set, because its store would still hold the former set's state.
+        // A member with a state on disk never switches to another set, because its store would still hold the
+        // former set's state.
         if passed == Err(Refusal::OtherSet)
             && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
             && identity.may_leave_for(&from, &message)
@@ -138,20 +142,21 @@ impl Member {
         let is_of_set = if machine.is_peer(member) { is_there } else { has_set() };
         let arrival = Arrival { from, member, caller, is_there, is_of_set, statement };
         if let Err(refusal) = passed {
-            // Messages from unlisted replicas still go to the engine. They count towards no majority, but a founder
-            // must know that such a replica exists.
+            // Messages from unlisted replicas still go to the engine. They count towards no majority, but a
+            // founder must know that such a replica exists.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(cx, &arrival, &message, refusal, actions);
-            // Answer anonymous status queries, so that a replica of another set can see whom it has reached. A sender at the wrong address
-            // gets a reply only to a plain `StatusQuery`, because replies to the other queries count towards a majority.
+            // Answer anonymous status queries, so that a replica of another set can see whom it has reached.
+            // A sender at the wrong address gets a reply only to a plain `StatusQuery`, because replies to
+            // the other queries count towards a majority.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 cx.events.push(Event::Message { from, message });
             }
             return;
         }
-        // An unknown sender that claims to be in a later configuration must present this set's identity. As long as the sender has no set
-        // identity, only its status queries are answered.
+        // An unknown sender that claims to be in a later configuration must present this set's identity. As
+        // long as the sender has no set identity, only its status queries are answered.
         if !is_of_set
             && machine.settled().is_some()
             && caller.is_some_and(|caller| caller.settled.is_none())
@@ -179,7 +184,8 @@ impl Member {
         }
         self.hear_history(cx, now, &arrival, arrival.statement, Vec::new());
         let held = match &message {
-            // The member's newest record does not count as durable, because a restarting member drops a torn last record.
+            // The member's newest record does not count as durable, because a restarting member drops a torn
+            // last record.
             Message::VoteAccepted(ack) if cx.core.is_primary() && ack.ballot == cx.core.promised() => {
                 Some(Held {
                     decree: ack.decree.previous().min(cx.core.passed()),
@@ -194,7 +200,8 @@ impl Member {
         }
     }
 
-    /// Records that a member has replied. The reply shows that the connection works, even if a later check refuses the message.
+    /// Records that a member has replied. The reply shows that the connection works, even if a later check
+    /// refuses the message.
     fn note_answer(
         &mut self,
         cx: &mut Context,
@@ -223,8 +230,8 @@ impl Member {
         }
     }
 
-    /// Returns whether this replica may process `message` while it has no set identity. The replica adopts the sender's set identity before
-    /// it accepts any log record [V7-45].
+    /// Returns whether this replica may process `message` while it has no set identity. The replica adopts
+    /// the sender's set identity before it accepts any log record [V7-45].
     fn may_take_from(
         &mut self,
         cx: &Context,
@@ -240,13 +247,14 @@ impl Member {
             *cx.state.set_identity.lock() = Some(set);
             return true;
         }
-        // Accept the following messages without a set identity, because they add nothing to the log. A message from a later configuration
-        // only makes the engine ask to be invited into that configuration.
+        // Accept the following messages without a set identity, because they add nothing to the log. A
+        // message from a later configuration only makes the engine ask to be invited into that configuration.
         let is_later = message.header().configuration > cx.core.reached().1 && message.kind() != Kind::Join;
         is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
     }
 
-    /// Compares the sender's history with that of this replica. `checksums` come from its `Summary` message [V7-47].
+    /// Compares the sender's history with that of this replica. `checksums` come from its `Summary`
+    /// message [V7-47].
     fn hear_history(
         &mut self,
         cx: &Context,
@@ -256,8 +264,9 @@ impl Member {
         checksums: Vec<(Decree, u64)>,
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
-        // Check that the `Statement` was written by the process that `caller` describes. If the first message on a connection is a refusal,
-        // `caller` is only the member's last known process. A replica of another set may have taken over the address since then.
+        // Check that the `Statement` was written by the process that `caller` describes. If the first message
+        // on a connection is a refusal, `caller` is only the member's last known process. A replica of
+        // another set may have taken over the address since then.
         let is_author =
             |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
         let Some(caller) = arrival.caller.filter(is_author) else {
@@ -270,9 +279,9 @@ impl Member {
         let differences = &mut self.summaries.differences;
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Add 1 to each checksum, so that the sample does not start with 0. A leading 0 would mean that the values are history hashes
-            // from which a replica may continue hashing. The offset does not affect comparisons, which use only the differences between
-            // checksums.
+            // Add 1 to each checksum, so that the sample does not start with 0. A leading 0 would mean that
+            // the values are history hashes from which a replica may continue hashing. The offset does not
+            // affect comparisons, which use only the differences between checksums.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -294,8 +303,9 @@ impl Member {
         }
     }
 
-    /// Refuses a sender if its history differs from this replica's, or if its directory or the log position in `message` is stale.
-    /// Otherwise records `held`, the sender's durable log position. The sender must already have passed the identity check [V7-46].
+    /// Refuses a sender if its history differs from this replica's, or if its directory or the log position
+    /// in `message` is stale. Otherwise records `held`, the sender's durable log position. The sender must
+    /// already have passed the identity check [V7-46].
     fn check_past(
         &mut self,
         cx: &Context,
@@ -308,8 +318,8 @@ impl Member {
             return Ok(());
         }
         let identity = &mut self.identity;
-        // Trust the sender's log position `held` only after the sender has identified itself on this connection. Until then,
-        // `arrival.caller` may describe a process that has exited.
+        // Trust the sender's log position `held` only after the sender has identified itself on this
+        // connection. Until then, `arrival.caller` may describe a process that has exited.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let held = if is_known { held } else { None };
         let generations = &mut identity.generations;
@@ -354,17 +364,18 @@ impl Member {
         }
         let has_lost_identity = |caller: Caller| caller.settled.is_none() && caller.supplement.is_some();
         match refusal {
-            // Let the engine reply with an invitation, so that the sender learns the set's identity. Until then, the sender ignores
-            // refusals from members that it does not know.
+            // Let the engine reply with an invitation, so that the sender learns the set's identity. Until
+            // then, the sender ignores refusals from members that it does not know.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
                 cx.events.push(Event::Message { from, message: message.clone() })
             }
-            // A sender that has lost its identity file ignores refusals until it has adopted the set's identity again.
-            // It needs status responses for that.
+            // A sender that has lost its identity file ignores refusals until it has adopted the set's
+            // identity again. It needs status responses for that.
             Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
                 self.answer_only(cx, from, message)
             }
-            // Do not reply. A sender that runs an earlier release would act on the reply despite its stale directory.
+            // Do not reply. A sender that runs an earlier release would act on the reply despite its stale
+            // directory.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(cx, from, message),
             _ if member.is_empty() => {}
@@ -373,8 +384,8 @@ impl Member {
         }
     }
 
-    /// Sends a `Reminder`, which tells the sender whether this replica accepts its messages. Does nothing if the sender's release does not
-    /// support `Reminder`.
+    /// Sends a `Reminder`, which tells the sender whether this replica accepts its messages. Does nothing if
+    /// the sender's release does not support `Reminder`.
     fn remind(
         &self,
         cx: &Context,
@@ -438,8 +449,8 @@ impl Member {
             if let Some(caller) = arrival.caller.as_mut().filter(is_sender)
                 && summary.held > Decree::ZERO
             {
-                // The cached voting status may date from before the set was founded, because secondaries seldom query each other. The
-                // summary is newer, so it replaces that status.
+                // The cached voting status may date from before the set was founded, because secondaries
+                // seldom query each other. The summary is newer, so it replaces that status.
                 if caller.voting_status == Some(VotingStatus::InDoubt) {
                     caller.voting_status = Some(VotingStatus::Sound {
                         generation: summary.generation,
@@ -469,7 +480,8 @@ impl Member {
         }
     }
 
-    /// Handles a `Reminder`, in which another member reports whether it accepts this replica, and what it remembers about this replica.
+    /// Handles a `Reminder`, in which another member reports whether it accepts this replica, and what it
+    /// remembers about this replica.
     fn take_reminder(&mut self, cx: &mut Context, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
         self.hear_history(cx, now, arrival, reminder.statement.as_ref(), Vec::new());
         let member = arrival.member;
@@ -478,21 +490,23 @@ impl Member {
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
         }
-        // Ignore `Elsewhere` (wrong address) if the sender is in an earlier configuration. The sender may have missed this replica's move,
-        // so this replica must keep inviting it.
+        // Ignore `Elsewhere` (wrong address) if the sender is in an earlier configuration. The sender may
+        // have missed this replica's move, so this replica must keep inviting it.
         if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
         } else if reminder.refusal == Some(Refusal::OtherHistory) && cx.members.contains(member) {
             self.refusals.other_history_at.insert(member, now);
         }
-        // If the sender's history differs, ignore its claim that this directory is stale, unless the sender is in a later configuration.
-        // Also check the hashes in the `Reminder`, because it may be the sender's first message.
+        // If the sender's history differs, ignore its claim that this directory is stale, unless the sender
+        // is in a later configuration. Also check the hashes in the `Reminder`, because it may be the
+        // sender's first message.
         let states_other = |stated: Statement| cx.state.history.lock().differs_from(&stated.history);
         let is_apart = theirs <= cx.core.reached().1
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(states_other));
         if !is_apart && identity.generations.is_outdated_by(reminder, cx.core.reach()) {
-            // Skip the alert if the replica already knows that its log may be incomplete. The operator is already being told about that.
+            // Skip the alert if the replica already knows that its log may be incomplete. The operator is
+            // already being told about that.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }
@@ -514,8 +528,8 @@ impl Member {
         let Arrival { from, member, .. } = *arrival;
         let identity = &self.identity;
         if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
-            // The peer has not answered the first message on this connection, so its identity is unverified. Drop this message, and query
-            // the peer's status.
+            // The peer has not answered the first message on this connection, so its identity is unverified.
+            // Drop this message, and query the peer's status.
             let is_first = cx.members.contains(member) && self.refusals.unheard.insert(member);
             return actions.extend(is_first.then(|| probe(&cx.core, member)));
         } else if from.direction == Direction::Outbound && self.refusals.unheard.remove(&member) {
@@ -543,7 +557,8 @@ impl Member {
         cx.events.push(Event::Message { from, message });
     }
 
-    /// Lets the engine answer a plain status query. The sender's id is removed, so that the engine does not treat the sender as a member.
+    /// Lets the engine answer a plain status query. The sender's id is removed, so that the engine does not
+    /// treat the sender as a member.
     fn answer_only(&mut self, cx: &mut Context, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });

@@ -1,4 +1,5 @@
-//! Sends the periodic summaries of this member's configuration and history, and compares the histories that the members report.
+//! Sends the periodic summaries of this member's configuration and history, and compares the histories that
+//! the members report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -14,7 +15,8 @@ use crate::state_check::{Decrees, Difference, Differences, Finding, cause_to_sto
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Named, Summary};
 
-/// A `Summary` message is resent after this time even if nothing has changed, because the previous one may have been lost.
+/// A `Summary` message is resent after this time even if nothing has changed, because the previous one may
+/// have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of checksums in a received summary. This release never sends more.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
@@ -35,7 +37,8 @@ struct Sent {
 
 #[derive(Debug, Default)]
 pub(crate) struct Summaries {
-    /// Triggers an immediate check for summaries to send. It is set, for example, when a peer replies, because the peer may have restarted.
+    /// Triggers an immediate check for summaries to send. It is set, for example, when a peer replies,
+    /// because the peer may have restarted.
     pub(crate) has_answer: bool,
     /// The log is committed and durable at least up to this decree.
     pub(crate) held: Decree,
@@ -43,11 +46,11 @@ pub(crate) struct Summaries {
     /// The members whose last summary has said that they may vote.
     pub(crate) sound: BTreeSet<MemberId>,
     pub(crate) differences: Differences,
-    /// Set if this replica's history differs from that of a primary or secondary in a later configuration. Holds the range of decrees that
-    /// contains the difference.
+    /// Set if this replica's history differs from that of a primary or secondary in a later configuration.
+    /// Holds the range of decrees that contains the difference.
     pub(crate) refuted: Option<Decrees>,
-    /// The most serious difference between the members for each `Subject` that they compare. For a `Replicated` service, the subjects
-    /// include its answers and its state.
+    /// The most serious difference between the members for each `Subject` that they compare. For a
+    /// `Replicated` service, the subjects include its answers and its state.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -61,7 +64,8 @@ impl Summaries {
         self.sound.retain(|member| members.contains(*member));
     }
 
-    /// Describes how this replica has diverged from other members. `None` if it has not, or a majority agrees with this replica [V7-47].
+    /// Describes how this replica has diverged from other members. `None` if it has not, or a majority agrees
+    /// with this replica [V7-47].
     pub(crate) fn difference(&self) -> Option<String> {
         self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
     }
@@ -89,18 +93,21 @@ impl Summaries {
         }
     }
 
-    /// Updates the durable decree that the next `Summary` messages report. `is_logged` means that every log record is durable.
+    /// Updates the durable decree that the next `Summary` messages report. `is_logged` means that every log
+    /// record is durable.
     pub(crate) fn update_held(&mut self, core: &Engine, is_logged: bool) {
         if core.must_relearn() {
             self.held = Decree::ZERO;
         } else if is_logged {
-            // The newest record does not count as durable, because a restarting replica drops a torn last record.
+            // The newest record does not count as durable, because a restarting replica drops a torn last
+            // record.
             self.held = core.passed().min(core.accepted().previous());
         }
     }
 
-    /// Sends a first `Summary` to each new peer process. When the event loop runs its periodic checks, also sends a summary to each peer
-    /// whose last summary is out of date, and probes connected members that have not answered lately.
+    /// Sends a first `Summary` to each new peer process. When the event loop runs its periodic checks, also
+    /// sends a summary to each peer whose last summary is out of date, and probes connected members that have
+    /// not answered lately.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context,
@@ -152,8 +159,8 @@ impl Summaries {
         }
     }
 
-    /// Adds any differences between the members' histories to `findings`, and reports all findings to the operator. Stops this replica if
-    /// it differs from a majority.
+    /// Adds any differences between the members' histories to `findings`, and reports all findings to the
+    /// operator. Stops this replica if it differs from a majority.
     pub(crate) fn judge(
         &mut self,
         cx: &mut Context,

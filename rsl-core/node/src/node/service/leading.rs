@@ -1,5 +1,6 @@
-//! The internal requests that the library submits at the primary. They make the members compute a digest, write a digest to the log, raise
-//! the set's application version, or reset the time of the set [V7-49] [V7-51] [V7-53].
+//! The internal requests that the library submits at the primary. They make the members compute a digest,
+//! write a digest to the log, raise the set's application version, or reset the time of the
+//! set [V7-49] [V7-51] [V7-53].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::wire::{Announcement, Checked, ServiceReport};
 
 /// The shortest pause between two requests for a digest.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
-/// The delay before the primary resubmits one of the library's own requests, such as a version change or an agreed digest. The first
-/// request may have been lost.
+/// The delay before the primary resubmits one of the library's own requests, such as a version change or an
+/// agreed digest. The first request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -29,20 +30,22 @@ pub(super) struct Leading {
     to_reproduce: Option<Decree>,
     /// The next `Digest` or `Readable` record to submit to the log.
     unrecorded: Option<Kind>,
-    /// The library's own request that was last submitted to the log, and the earliest time at which it may be resubmitted.
+    /// The library's own request that was last submitted to the log, and the earliest time at which it may be
+    /// resubmitted.
     submitted: (Option<Kind>, Instant),
     /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
-    /// `Some` while a digest request is pending. Holds the decree of the previous request. No periodic digest is scheduled meanwhile,
-    /// because the interval between digests depends on how long the pending one takes.
+    /// `Some` while a digest request is pending. Holds the decree of the previous request. No periodic digest
+    /// is scheduled meanwhile, because the interval between digests depends on how long the pending one
+    /// takes.
     checks_after: Option<Decree>,
     /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
     check_at: Instant,
     /// Some member needs a digest to be taken after this decree.
     awaited_after: Option<Decree>,
-    /// The primary has already requested a digest for the members that need one after this decree. This is the highest `awaited_after`
-    /// handled so far.
+    /// The primary has already requested a digest for the members that need one after this decree. This is
+    /// the highest `awaited_after` handled so far.
     demanded_after: Option<Decree>,
 }
 
@@ -94,8 +97,8 @@ impl Service {
         // A member that has sent no report could be running any version.
         let are_all_known =
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
-        // Submit the library's own requests only if no connected member runs one of the oldest releases. Such a member would stop, because
-        // these requests contain no application command.
+        // Submit the library's own requests only if no connected member runs one of the oldest releases. Such
+        // a member would stop, because these requests contain no application command.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let applied = shared.applied.lock();
         let unrecorded = (are_all_able && cx.state.request_queue.is_open())
@@ -106,7 +109,8 @@ impl Service {
             .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
         let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
-        // Do not request digests for a member whose state has already failed to match the log, because another digest cannot help it.
+        // Do not request digests for a member whose state has already failed to match the log, because
+        // another digest cannot help it.
         let has_verdict = applied.agreement.verdict().is_some()
             || reports().any(|report| report.reproduced.is_some() && !is_sound(report));
         let do_all_count =
@@ -142,8 +146,8 @@ impl Service {
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
     }
 
-    /// Submits the library's own requests that are due. Runs in every iteration of the event loop, so that a new primary raises the set's
-    /// version immediately.
+    /// Submits the library's own requests that are due. Runs in every iteration of the event loop, so that a
+    /// new primary raises the set's version immediately.
     pub(super) fn submit_own_requests(&mut self, cx: &Context, now: Instant) {
         if let Some(version) = self.leading.higher_version
             && now >= self.leading.version_at
@@ -160,7 +164,8 @@ impl Service {
             self.leading.submitted = (Some(record), now + REPEAT_PAUSE);
         }
         if !cx.state.request_queue.is_open() {
-            // Forget the pending digest requests, because they may have been lost when this member stopped leading.
+            // Forget the pending digest requests, because they may have been lost when this member stopped
+            // leading.
             self.leading.checks_after = None;
             self.leading.demanded_after = None;
             return;

@@ -1,4 +1,5 @@
-//! The reports that the nodes of a `Replicated` exchange about their applications, and the decisions based on those reports.
+//! The reports that the nodes of a `Replicated` exchange about their applications, and the decisions based on
+//! those reports.
 //!
 //! | file | job |
 //! |---|---|
@@ -51,9 +52,11 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
 /// A new report is sent if the wall clock jumps by more than this, relative to the monotonic clock.
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
-/// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
+/// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet
+/// frame.
 const ANSWER_SAMPLE_SIZE: usize = 32;
-/// The digest duration that another member reports is capped at this value, so that its multiples cannot overflow.
+/// The digest duration that another member reports is capped at this value, so that its multiples cannot
+/// overflow.
 const MAX_DIGEST_TIME: Duration = Duration::from_secs(3600);
 /// The reason for a failed checkpoint or digest is cut to this many characters in a report.
 const MAX_REASON_CHARS: usize = 400;
@@ -63,12 +66,13 @@ const MAX_REASON_CHARS: usize = 400;
 pub enum Order {
     /// Makes all members compute a digest of their state. Only the primary accepts this command.
     Check,
-    /// Reset the time of the set to the time shown by a majority of the clocks. Only the primary accepts this order.
+    /// Reset the time of the set to the time shown by a majority of the clocks. Only the primary accepts this
+    /// order.
     ResetTime,
     /// This replica gives up its state, and copies that of another member.
     TakeState(MemberId),
-    /// Declares this replica's state to be the correct one. The command expires after a few seconds, so it must be repeated until the other
-    /// members have copied the state.
+    /// Declares this replica's state to be the correct one. The command expires after a few seconds, so it
+    /// must be repeated until the other members have copied the state.
     ChooseState,
 }
 
@@ -77,13 +81,15 @@ pub enum Order {
 pub struct ServiceStatus {
     /// The version of the application that this replica runs.
     pub own_version: u32,
-    /// The application version that the set has agreed on, according to the log entries that this replica has applied.
+    /// The application version that the set has agreed on, according to the log entries that this replica has
+    /// applied.
     pub set_version: u32,
     /// Some members are known to have given different answers.
     pub answers_differ: bool,
     /// Some members are known to have different states.
     pub states_differ: bool,
-    /// How many seconds this replica's clock is ahead of the majority's clock. `None` while too few members' clocks are known.
+    /// How many seconds this replica's clock is ahead of the majority's clock. `None` while too few members'
+    /// clocks are known.
     pub skew: Option<f64>,
     /// How far the time of the set is ahead of the majority's clock.
     pub time_ahead: Option<Duration>,
@@ -107,12 +113,12 @@ struct Sent {
     /// True if this member had received clock readings from a majority when it sent the report.
     has_majority: bool,
     has_failed_proof: bool,
-    /// The decree of the newest digest, and the result of `wanted_digest`. If either changes, a new report is sent immediately, because a
-    /// checkpoint may be waiting for that information.
+    /// The decree of the newest digest, and the result of `wanted_digest`. If either changes, a new report is
+    /// sent immediately, because a checkpoint may be waiting for that information.
     digests: (Option<Decree>, Option<Decree>),
-    /// The first value says whether this replica's state was considered correct. The second is set if an operator has chosen this state,
-    /// and holds the last decree at which the state matched a digest. If either changes, a new report is sent immediately, because the
-    /// operator is waiting.
+    /// The first value says whether this replica's state was considered correct. The second is set if an
+    /// operator has chosen this state, and holds the last decree at which the state matched a digest. If
+    /// either changes, a new report is sent immediately, because the operator is waiting.
     verdict: (bool, Option<Decree>),
     /// The rise of the version waits for this value, so a change is sent immediately too.
     checked: Checked,
@@ -127,7 +133,8 @@ pub(super) struct Service {
     /// The connected members whose report is recent and comes from their present process.
     present: BTreeSet<MemberId>,
     connected: BTreeSet<MemberId>,
-    /// True if the reports must be evaluated again, for example after a new report, a peer's restart or a membership change.
+    /// True if the reports must be evaluated again, for example after a new report, a peer's restart or a
+    /// membership change.
     has_news: bool,
     /// The wall clock when the reports were last evaluated.
     clock: Offset,
@@ -184,9 +191,9 @@ impl Service {
         self.has_news = true;
     }
 
-    /// Handles a member's `ServiceReport`. If the report does not come from the member's listed address, it is answered but not stored.
-    /// Members behind source NAT exchange their reports through these answers. An answer can be trusted, because its recipient opened the
-    /// connection and knows who is at the other end.
+    /// Handles a member's `ServiceReport`. If the report does not come from the member's listed address, it
+    /// is answered but not stored. Members behind source NAT exchange their reports through these answers. An
+    /// answer can be trusted, because its recipient opened the connection and knows who is at the other end.
     pub(super) fn take_report(
         &mut self,
         cx: &Context,
@@ -195,8 +202,9 @@ impl Service {
         report: ServiceReport,
     ) {
         let mut report = report.with_digests_moved();
-        // Reports from release 1.1.0 have no `StateReport`, so fill in values that match its behaviour. That release compares digests only
-        // within one version of the service, and offers every checkpoint that it saves.
+        // Reports from release 1.1.0 have no `StateReport`, so fill in values that match its behaviour. That
+        // release compares digests only within one version of the service, and offers every checkpoint that
+        // it saves.
         let version = report.version;
         let state = report.state.get_or_insert_with(|| StateReport {
             set_version: version,
@@ -233,14 +241,16 @@ impl Service {
             if known.is_none() {
                 self.leading.note_new_process();
             }
-            // Adopt the sender's `readable_through`, the decree up to which commands need no check for unknown fields. The log holds this
-            // value too, but a member that is catching up may reach an old command long before the entry with the value.
+            // Adopt the sender's `readable_through`, the decree up to which commands need no check for
+            // unknown fields. The log holds this value too, but a member that is catching up may reach an old
+            // command long before the entry with the value.
             cx.state.service.note_readable(readable_through);
             self.heard.insert(member, Heard { at: now, report });
         }
     }
 
-    /// Acts on the received reports, and sends this replica's reports. Returns the reason if the replica has to restart.
+    /// Acts on the received reports, and sends this replica's reports. Returns the reason if the replica has
+    /// to restart.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context,
@@ -292,8 +302,8 @@ impl Service {
         self.present = self.connected.iter().copied().filter(is_current).collect();
     }
 
-    /// Replies to the members that have asked for a `ServiceReport`, and sends a first report to each new peer process. If `is_periodic` is
-    /// set, also sends a report to each peer whose copy is out of date.
+    /// Replies to the members that have asked for a `ServiceReport`, and sends a first report to each new
+    /// peer process. If `is_periodic` is set, also sends a report to each peer whose copy is out of date.
     fn send_reports(
         &mut self,
         cx: &Context,

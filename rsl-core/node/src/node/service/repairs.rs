@@ -1,8 +1,9 @@
 //! Carries out an operator's repair: take the state of another member [V7-50], or skip a command [V7-52].
 //!
-//! Both repairs begin alike: the replica restarts without its application's state, follows the log, and copies a state if a member has one.
-//! If the same command crashes every member, none has a state. Each member then reports that it is waiting to skip the command. That report
-//! shows that the member has not applied the command. When all have reported that, they elect a primary without a state, which proposes the
+//! Both repairs begin alike: the replica restarts without its application's state, follows the log, and
+//! copies a state if a member has one. If the same command crashes every member, none has a state. Each
+//! member then reports that it is waiting to skip the command. That report shows that the member has not
+//! applied the command. When all have reported that, they elect a primary without a state, which proposes the
 //! skip as a log entry. Only that entry, once it is committed, lets a member skip the command.
 
 use std::mem;
@@ -30,10 +31,11 @@ pub(super) struct Repairing {
     /// True while this replica is primary although the application has no state.
     leads: bool,
     has_proposed: bool,
-    /// True while execution holds back newly fetched entries, because a later entry may order one of their commands to be skipped.
+    /// True while execution holds back newly fetched entries, because a later entry may order one of their
+    /// commands to be skipped.
     reads_ahead: bool,
-    /// The decree of the last skipped command for which this primary has requested a checkpoint. It requests one after each skipped
-    /// command.
+    /// The decree of the last skipped command for which this primary has requested a checkpoint. It requests
+    /// one after each skipped command.
     asked_after: Decree,
     /// True if an operator has ordered or cancelled a repair, so that the replica has to restart.
     has_order: bool,
@@ -63,8 +65,8 @@ impl Service {
         self.repairing.counts
     }
 
-    /// Forces a rewrite of `repairs.dat`, which stores the repairs that an operator has ordered. The file may have been deleted with the
-    /// directory's other small files.
+    /// Forces a rewrite of `repairs.dat`, which stores the repairs that an operator has ordered. The file may
+    /// have been deleted with the directory's other small files.
     pub(crate) fn forget_written_repairs(&mut self) {
         self.repairing.written = Repairs::default();
     }
@@ -75,8 +77,8 @@ impl Service {
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
-        // Also check the members in the executed state. A replica that restarts after diverging enters no configuration, so `cx.members` is
-        // then empty.
+        // Also check the members in the executed state. A replica that restarts after diverging enters no
+        // configuration, so `cx.members` is then empty.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
@@ -100,8 +102,8 @@ impl Service {
         self.repairing.has_order = true;
     }
 
-    /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this member's own state. The member
-    /// whose state was to be copied may never come back.
+    /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this
+    /// member's own state. The member whose state was to be copied may never come back.
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
@@ -113,7 +115,8 @@ impl Service {
         }
     }
 
-    /// If a `Skip` repair is pending, returns the command's position and the members that have not yet agreed to skip the command.
+    /// If a `Skip` repair is pending, returns the command's position and the members that have not yet agreed
+    /// to skip the command.
     pub(super) fn awaited_skip(&self, cx: &Context) -> Option<(CommandPosition, Vec<MemberId>)> {
         let pending =
             cx.state.service.repairs.lock().pending.clone().filter(|_| cx.state.progress.lacks_state());
@@ -121,8 +124,8 @@ impl Service {
         let own = cx.settings.engine.member;
         let waits =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        // The operator has listed in `without` the members that need not agree. Ignore them only if a majority is waiting to skip the
-        // command, because otherwise a majority may already have applied it.
+        // The operator has listed in `without` the members that need not agree. Ignore them only if a
+        // majority is waiting to skip the command, because otherwise a majority may already have applied it.
         let is_majority = cx.members.has_majority(|member| member == own || waits(member));
         let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
         let members = cx.members.nodes.iter().map(|node| node.id);
@@ -132,7 +135,8 @@ impl Service {
         ))
     }
 
-    /// If the application has no state, returns a message that tells the operator what the ordered repair is waiting for.
+    /// If the application has no state, returns a message that tells the operator what the ordered repair is
+    /// waiting for.
     pub(crate) fn awaited_repair(&self, cx: &Context) -> Option<String> {
         if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
             return Some(
@@ -163,19 +167,20 @@ impl Service {
         }
     }
 
-    /// Reads the `Skip`, `Digest` and `Readable` requests in a committed log entry, because they concern earlier decrees. Runs before the
-    /// same iteration of the event loop passes any entry to the application.
+    /// Reads the `Skip`, `Digest` and `Readable` requests in a committed log entry, because they concern
+    /// earlier decrees. Runs before the same iteration of the event loop passes any entry to the application.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
-            // Write the skipped command's position to `repairs.dat` before the log on disk shows the `Skip` request as committed. Otherwise
-            // a replay could execute that command.
+            // Write the skipped command's position to `repairs.dat` before the log on disk shows the `Skip`
+            // request as committed. Otherwise a replay could execute that command.
             self.store_repairs(cx);
             self.has_news = true;
             cx.wants_links = true;
         }
     }
 
-    /// Delays execution while log entries are being fetched, because a later entry may order one of the fetched commands to be skipped.
+    /// Delays execution while log entries are being fetched, because a later entry may order one of the
+    /// fetched commands to be skipped.
     pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
         if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
@@ -184,8 +189,8 @@ impl Service {
         }
     }
 
-    /// A replica without a state can become primary solely to propose skipping a command. During that time, this function filters the work
-    /// for the application. Returns whether `apply` must be dropped.
+    /// A replica without a state can become primary solely to propose skipping a command. During that time,
+    /// this function filters the work for the application. Returns whether `apply` must be dropped.
     pub(crate) fn leads_without_state(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
         match apply {
             Apply::Status { is_primary: true }
@@ -195,14 +200,15 @@ impl Service {
                 self.repairing.has_proposed = false;
                 self.has_news = true;
                 cx.wants_links = true;
-                // The application is not told that this replica has become primary. Replace the notification with an order to resume
-                // execution.
+                // The application is not told that this replica has become primary. Replace the notification
+                // with an order to resume execution.
                 *apply = Apply::Hold(false);
                 false
             }
             Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads),
             Apply::PrimaryRecovered => self.repairing.leads,
-            // Drop the tokens. The `Skip` request bypassed the request queue, so executing it must not free space in that queue.
+            // Drop the tokens. The `Skip` request bypassed the request queue, so executing it must not free
+            // space in that queue.
             Apply::Execute { vote, tokens, .. }
                 if self.repairing.leads
                     && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
@@ -228,8 +234,8 @@ impl Service {
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
     }
 
-    /// If the operator chooses a different member's state as correct while this replica is waiting to copy a state, copies from that member
-    /// instead.
+    /// If the operator chooses a different member's state as correct while this replica is waiting to copy a
+    /// state, copies from that member instead.
     fn follow_choice(&self, cx: &Context) {
         if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
             && cx.state.progress.lacks_state()
@@ -242,8 +248,8 @@ impl Service {
         }
     }
 
-    /// Advances the repair that an operator has ordered: copying another member's state, or skipping a command. Returns the reason if the
-    /// replica has to restart.
+    /// Advances the repair that an operator has ordered: copying another member's state, or skipping a
+    /// command. Returns the reason if the replica has to restart.
     pub(super) fn watch_repairs(
         &mut self,
         cx: &mut Context,
@@ -264,18 +270,19 @@ impl Service {
         let state = &cx.state;
         let repairing = &mut self.repairing;
         let lacks_state = state.progress.lacks_state();
-        // Keep voting during a repair, even without a state. The set may need this member to commit a `Skip` request. The member whose
-        // state is being copied may also need this member to find out which entries are committed.
+        // Keep voting during a repair, even without a state. The set may need this member to commit a `Skip`
+        // request. The member whose state is being copied may also need this member to find out which entries
+        // are committed.
         let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             cx.events.insert(0, Event::CountsWithoutState);
         }
-        // Restart if this replica became primary without a state and has since received a state. The application was never told that the
-        // replica is primary.
+        // Restart if this replica became primary without a state and has since received a state. The
+        // application was never told that the replica is primary.
         restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
-        // Ask for a checkpoint that covers the last skipped command, so that a member that joins from that checkpoint never executes the
-        // command.
+        // Ask for a checkpoint that covers the last skipped command, so that a member that joins from that
+        // checkpoint never executes the command.
         let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
         if skipped > repairing.asked_after.max(cx.files.current_checkpoint().unwrap_or_default())
             && state.request_queue.is_open()
@@ -294,7 +301,8 @@ impl Service {
                 restarts = true;
             }
             Some(_) if !lacks_state && !restarts => {
-                // For a state in memory, the repair is complete only after a checkpoint. Otherwise a restart would lose the copied state.
+                // For a state in memory, the repair is complete only after a checkpoint. Otherwise a restart
+                // would lose the copied state.
                 let needed = state.stored.skips_through().max(repairing.checkpoint.next());
                 if state.stored.is_on() || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed)
                 {

@@ -1,4 +1,5 @@
-//! Keeps older builds from receiving the checkpoints and states of a newer build, until the version of the set has risen [V7-63].
+//! Keeps older builds from receiving the checkpoints and states of a newer build, until the version of the
+//! set has risen [V7-63].
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -29,8 +30,8 @@ impl Service {
         if mem::replace(&mut self.rollout.offered, offered) != offered {
             cx.events.insert(0, Event::Offers(offered));
         }
-        // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A newer peer may offer a checkpoint
-        // that this build cannot load.
+        // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A
+        // newer peer may offer a checkpoint that this build cannot load.
         let reports = || self.connected.iter().map(|member| self.report_of(*member));
         let has_source =
             self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
@@ -41,9 +42,9 @@ impl Service {
         }
     }
 
-    /// Returns whether this replica may try to load the state of `member`. It may not if that member is known to run a build that is newer
-    /// than both this build and the set's version. If this build is older than the set's version, the load is still attempted, and its
-    /// failure stops the replica.
+    /// Returns whether this replica may try to load the state of `member`. It may not if that member is known
+    /// to run a build that is newer than both this build and the set's version. If this build is older than
+    /// the set's version, the load is still attempted, and its failure stops the replica.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {
@@ -51,7 +52,8 @@ impl Service {
         })
     }
 
-    /// Returns true if some peers have a usable state, but each of them runs a newer build whose state this member cannot load.
+    /// Returns true if some peers have a usable state, but each of them runs a newer build whose state this
+    /// member cannot load.
     pub(super) fn has_only_newer_sources(&self, cx: &Context) -> bool {
         let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
         let mut sources = self.present.iter().filter(is_sound).peekable();

@@ -1,4 +1,5 @@
-//! Finds the majority's clock for new requests, and warns when this machine's clock or the time of the set is wrong [V7-51].
+//! Finds the majority's clock for new requests, and warns when this machine's clock or the time of the set is
+//! wrong [V7-51].
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::types::Instant;
 
 /// A clock is reported if it differs from the majority's clock by more than this.
 const MAX_SKEW: Duration = Duration::from_secs(2);
-/// Clock skew is reported only after it has lasted this long, because a single delayed message from a peer also looks like skew.
+/// Clock skew is reported only after it has lasted this long, because a single delayed message from a peer
+/// also looks like skew.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
 /// The state for detecting clock skew.
@@ -24,7 +26,8 @@ pub(super) struct Skew {
     of_set: Option<Instant>,
 }
 
-/// Returns whether a condition has held at every check for at least `SKEW_ALERT_DELAY`. `holds` is the result of the current check.
+/// Returns whether a condition has held at every check for at least `SKEW_ALERT_DELAY`. `holds` is the result
+/// of the current check.
 fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
     *since = holds.then(|| since.unwrap_or(now));
     since.is_some_and(|since| now.since(since) >= SKEW_ALERT_DELAY)
@@ -35,7 +38,8 @@ impl Service {
         let own = cx.settings.engine.member;
         let heard = &self.heard;
         let voters = || cx.members.voters().map(|node| node.id);
-        // A member with an earlier release does not report its clock, so assume that its clock equals this replica's.
+        // A member with an earlier release does not report its clock, so assume that its clock equals this
+        // replica's.
         let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
         let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
         let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
@@ -45,7 +49,8 @@ impl Service {
         let of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, of_set, now);
         let found = MajorityClock::among(others, as_own, quorum);
-        // A secondary may be unable to reach any member but the primary. It then relies on the primary's report of the majority's clock.
+        // A secondary may be unable to reach any member but the primary. It then relies on the primary's
+        // report of the majority's clock.
         let told =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
         let told =
@@ -61,8 +66,8 @@ impl Service {
         }
     }
 
-    /// Returns how far two clocks are ahead of the majority's clock: first the local clock (in seconds), then the time of the set. Returns
-    /// `None` if the application keeps no time, or too few clocks are known.
+    /// Returns how far two clocks are ahead of the majority's clock: first the local clock (in seconds), then
+    /// the time of the set. Returns `None` if the application keeps no time, or too few clocks are known.
     pub(super) fn skew(&self, cx: &Context, now: Instant) -> Option<(f64, Duration)> {
         let shared = &cx.state.service;
         let own = self.clock.shows(now);

@@ -22,8 +22,9 @@ const CLEARED: &str = "a new object of the state has changed the one that execut
                        so start the member again (see docs/SERVICES.md#what-the-library-checks)";
 
 impl<A: Application> Core<A> {
-    /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory starts empty, and a state on disk
-    /// stays unchanged. `run` is a number that changes with every restart of the replica.
+    /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory
+    /// starts empty, and a state on disk stays unchanged. `run` is a number that changes with every restart
+    /// of the replica.
     ///
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
@@ -82,7 +83,8 @@ impl<A: Application> Core<A> {
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
-        // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will check it [V7-58].
+        // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will
+        // check it [V7-58].
         if let Some(decree) = covered {
             self.take_digest(DueDigest { decree, since: host.now() }, host);
         }
@@ -110,8 +112,8 @@ impl<A: Application> Core<A> {
         Ok((clients, state))
     }
 
-    /// Drops the old state and then loads the new one, for a service that lacks the memory for two states. Reads wait meanwhile. If the
-    /// load fails, the state is left empty.
+    /// Drops the old state and then loads the new one, for a service that lacks the memory for two states.
+    /// Reads wait meanwhile. If the load fails, the state is left empty.
     fn load_instead(
         &self,
         create: &dyn Fn() -> A,
@@ -129,8 +131,8 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Creates the `Canary`, which detects shared data, from the application's first state object. Runs before any other state object
-    /// exists.
+    /// Creates the `Canary`, which detects shared data, from the application's first state object. Runs
+    /// before any other state object exists.
     fn keep_witness(&self) {
         if self.objects == Objects::OneAtATime {
             return;
@@ -146,8 +148,8 @@ impl<A: Application> Core<A> {
         });
     }
 
-    /// The check that verifies a checkpoint of the current state. `None` if the checkpoint cannot be verified. Call
-    /// [`check_intact`](Self::check_intact) afterwards [V7-59].
+    /// The check that verifies a checkpoint of the current state. `None` if the checkpoint cannot be
+    /// verified. Call [`check_intact`](Self::check_intact) afterwards [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
         A: 'static,
@@ -185,8 +187,9 @@ impl<A: Application> Core<A> {
         if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
     }
 
-    /// Whether the member must stop after a failed load. It must if its store cannot be opened. It also must if the state's version is too
-    /// new for this build, because a replay from an older checkpoint would reach the same version.
+    /// Whether the member must stop after a failed load. It must if its store cannot be opened. It also must
+    /// if the state's version is too new for this build, because a replay from an older checkpoint would
+    /// reach the same version.
     pub fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
         TooOld::is(error) || (self.is_on_disk() && !had_saved_state)
     }
@@ -211,8 +214,8 @@ impl<A: Application> Core<A> {
         saver.save(into, |into| state.application.save(into))
     }
 
-    /// Returns a snapshot of the whole state, which can be written while execution continues. `None` if the application does not support
-    /// snapshots.
+    /// Returns a snapshot of the whole state, which can be written while execution continues. `None` if the
+    /// application does not support snapshots.
     pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
         let saver = self.saver.lock().clone();

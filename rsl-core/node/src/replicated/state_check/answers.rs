@@ -1,4 +1,5 @@
-//! Encodes the answers of a batch, and keeps a checksum of each for the comparison with the other members [V7-49].
+//! Encodes the answers of a batch, and keeps a checksum of each for the comparison with the other
+//! members [V7-49].
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -14,8 +15,8 @@ pub(crate) struct Answers {
     batch: Encoded,
     /// The index of each applied command in the present batch, with the checksum of its answer.
     checksums: Vec<(u32, u64)>,
-    /// True if the application has panicked while encoding an answer. That is tolerated, because a service needs encoded answers only to
-    /// reply to duplicate requests.
+    /// True if the application has panicked while encoding an answer. That is tolerated, because a service
+    /// needs encoded answers only to reply to duplicate requests.
     is_broken: bool,
 }
 
@@ -66,7 +67,8 @@ impl Answers {
         std::mem::take(&mut self.batch)
     }
 
-    /// Adds the answer checksums of the batch of `applied.decree` to the running checksums that the members compare.
+    /// Adds the answer checksums of the batch of `applied.decree` to the running checksums that the members
+    /// compare.
     pub(crate) fn publish(&mut self, applied: &mut Applied) {
         for (index, checksum) in self.checksums.drain(..) {
             // The same answers in another order give another checksum.

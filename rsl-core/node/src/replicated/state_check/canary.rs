@@ -1,5 +1,5 @@
-//! Detects that the state objects from the application's factory share their data. Verifying a checkpoint by loading it into a new object
-//! would then overwrite the live state [V7-59].
+//! Detects that the state objects from the application's factory share their data. Verifying a checkpoint by
+//! loading it into a new object would then overwrite the live state [V7-59].
 
 use std::io::{self, Write};
 
@@ -8,8 +8,8 @@ use rsl_core_protocol::wire::Checksum;
 use super::proof::caught;
 use crate::replicated::Application;
 
-/// The first state object, which is kept to detect shared data, is never dropped if it saves fewer bytes than this. Such an object costs
-/// little memory, and can still detect data that becomes shared later.
+/// The first state object, which is kept to detect shared data, is never dropped if it saves fewer bytes than
+/// this. Such an object costs little memory, and can still detect data that becomes shared later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of the bytes that a state object's `save` writes.
@@ -40,7 +40,8 @@ impl Write for Measuring {
 impl Contents {
     fn of(application: &impl Application, limit: usize) -> Contents {
         let mut into = Measuring { length: 0, limit, sum: Checksum::new() };
-        // An error is ignored: a save that fails does so in the same way each time, so the results stay comparable.
+        // An error is ignored: a save that fails does so in the same way each time, so the results stay
+        // comparable.
         let _ = caught(|| application.save(&mut into));
         Contents { length: into.length, sum: into.sum.value() }
     }
@@ -50,31 +51,33 @@ impl Contents {
     }
 }
 
-/// Detects whether the application's state objects share data, by watching the first object that the factory has created. That object never
-/// loads a checkpoint or applies a command, so any change in it must come from shared data.
+/// Detects whether the application's state objects share data, by watching the first object that the factory
+/// has created. That object never loads a checkpoint or applies a command, so any change in it must come from
+/// shared data.
 pub(crate) struct Canary<A> {
     empty: Contents,
     stage: Stage<A>,
 }
 
 enum Stage<A> {
-    /// The first state object is still in use as the live state. Holds the digest of an empty state if that object may later be dropped,
-    /// and `None` if it must be kept to detect shared data.
+    /// The first state object is still in use as the live state. Holds the digest of an empty state if that
+    /// object may later be dropped, and `None` if it must be kept to detect shared data.
     Live(Option<u64>),
     Kept(A, Option<u64>),
-    /// The first state object was dropped, because it stayed unchanged when the live state changed. Each checkpoint verification now checks
-    /// a fresh object for shared data instead.
+    /// The first state object was dropped, because it stayed unchanged when the live state changed. Each
+    /// checkpoint verification now checks a fresh object for shared data instead.
     Ended,
 }
 
 impl<A: Application> Canary<A> {
-    /// Records the output of `save` for the application's first state object. Must be called before a second object is created.
+    /// Records the output of `save` for the application's first state object. Must be called before a second
+    /// object is created.
     pub(crate) fn new(first: &A) -> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
-    /// Compares a fresh, empty state object with the first state object, which is kept to detect shared data. The first object may be
-    /// dropped later only if both save the same bytes.
+    /// Compares a fresh, empty state object with the first state object, which is kept to detect shared data.
+    /// The first object may be dropped later only if both save the same bytes.
     pub(crate) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
@@ -82,8 +85,8 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept in order to detect shared
-    /// data.
+    /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept
+    /// in order to detect shared data.
     pub(crate) fn keep_first(&mut self, replaced: A) {
         if let Stage::Live(digest) = self.stage {
             self.stage = Stage::Kept(replaced, digest);
@@ -92,8 +95,8 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Drops the first state object if it is large and has stayed empty while the live state changed, which shows that the two share no
-    /// data. `of_state` is the live state's digest.
+    /// Drops the first state object if it is large and has stayed empty while the live state changed, which
+    /// shows that the two share no data. `of_state` is the live state's digest.
     pub(crate) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()
@@ -103,15 +106,15 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Checks whether the application's state objects share data, before a checkpoint is verified. Execution must be
-    /// paused during this call.
+    /// Checks whether the application's state objects share data, before a checkpoint is verified. Execution
+    /// must be paused during this call.
     pub(crate) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
             Stage::Live(_) => true,
             Stage::Kept(first, _) => self.empty.are_those_of(first),
             Stage::Ended => {
-                // A constructor may clear shared data, so that the new object looks empty. To detect that, compare the live state's digest
-                // before and after creating the object.
+                // A constructor may clear shared data, so that the new object looks empty. To detect that,
+                // compare the live state's digest before and after creating the object.
                 let digest = || caught(|| live.digest()).ok();
                 let before = digest();
                 let is_empty = caught(|| Ok(self.empty.are_those_of(&create()))).unwrap_or(true);

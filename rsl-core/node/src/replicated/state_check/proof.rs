@@ -1,4 +1,5 @@
-//! Verifies a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the saved state [V7-59].
+//! Verifies a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the
+//! saved state [V7-59].
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,13 +10,16 @@ use crate::replicated::Application;
 use crate::replicated::machine::Ended;
 use crate::service_data::load_head;
 
-/// Describes whether several instances of the application's state may exist at once, and whether they may share data.
+/// Describes whether several instances of the application's state may exist at once, and whether they may
+/// share data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Objects {
-    /// The program expects only one state object to exist at a time, so checkpoints are not verified by loading them into a second object.
+    /// The program expects only one state object to exist at a time, so checkpoints are not verified by
+    /// loading them into a second object.
     #[default]
     OneAtATime,
-    /// The application's factory is a closure with captured data, so the state objects that it creates may share that data.
+    /// The application's factory is a closure with captured data, so the state objects that it creates may
+    /// share that data.
     MayShare,
     /// The factory closure captures no data that the objects could share.
     Separate,

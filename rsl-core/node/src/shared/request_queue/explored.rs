@@ -49,8 +49,8 @@ fn submitter(queue: &Arc<RequestQueue>, requests: &'static [u64]) -> thread::Joi
     })
 }
 
-/// Two threads submit while a loop takes requests, is demoted and promoted again. Every accepted request is returned
-/// once, in the order of its thread, and no refused one is [PROTO-97] [PROTO-100].
+/// Two threads submit while a loop takes requests, is demoted and promoted again. Every accepted request is
+/// returned once, in the order of its thread, and no refused one is [PROTO-97] [PROTO-100].
 #[test]
 fn what_is_accepted_comes_out_once() {
     loom::model(|| {
@@ -70,7 +70,8 @@ fn what_is_accepted_comes_out_once() {
     });
 }
 
-/// After a demotion or a shutdown no request is accepted, even if its submission had begun [API-80] [API-105].
+/// After a demotion or a shutdown no request is accepted, even if its submission had
+/// begun [API-80] [API-105].
 #[test]
 fn nothing_is_accepted_behind_the_end() {
     loom::model(|| {

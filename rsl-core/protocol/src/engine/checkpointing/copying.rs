@@ -23,17 +23,18 @@ impl Checkpointing {
         }
     }
 
-    /// Whether this primary copies checkpoints instead of saving them. If the application keeps its state on disk, a checkpoint is useful
-    /// only to the member that saved it, so the primary saves its own.
+    /// Whether this primary copies checkpoints instead of saving them. If the application keeps its state on
+    /// disk, a checkpoint is useful only to the member that saved it, so the primary saves its own.
     pub(super) fn copies_checkpoints(&self, cx: &Context) -> bool {
         cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
     }
 
-    /// Requests a checkpoint at decree `at`. A primary copies it from another member, so that its own execution need not pause. Any other
-    /// replica saves the checkpoint itself.
+    /// Requests a checkpoint at decree `at`. A primary copies it from another member, so that its own
+    /// execution need not pause. Any other replica saves the checkpoint itself.
     pub(in crate::engine) fn want_copy(&mut self, cx: &Context, at: Decree) {
         if self.copies_checkpoints(cx) {
-            // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for one.
+            // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for
+            // one.
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
             }
@@ -58,8 +59,8 @@ impl Checkpointing {
         from: SocketAddrV4,
         log: &LogRange,
     ) {
-        // A checkpoint for the oldest request is copied too. If requests arrive faster than the secondaries save, no checkpoint ever
-        // reaches the newest request.
+        // A checkpoint for the oldest request is copied too. If requests arrive faster than the secondaries
+        // save, no checkpoint ever reaches the newest request.
         let oldest = self.first_copy_at.max(self.current().0.next());
         let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at.min(oldest));
         // After a failure, wait, and then prefer another source.
@@ -71,7 +72,8 @@ impl Checkpointing {
         }
     }
 
-    /// Handles the end of the transfer `fetch`. Returns the checkpoint if `fetch` is the running checkpoint copy and has succeeded.
+    /// Handles the end of the transfer `fetch`. Returns the checkpoint if `fetch` is the running checkpoint
+    /// copy and has succeeded.
     pub(in crate::engine) fn end_copy(
         &mut self,
         cx: &Context,
@@ -79,7 +81,8 @@ impl Checkpointing {
         outcome: FetchOutcome,
     ) -> Option<CheckpointInfo> {
         self.copying.take_if(|copying| *copying == fetch)?;
-        // Clear the request even if the copy failed. The next vote schedules a retry, which waits until `copy_after`.
+        // Clear the request even if the copy failed. The next vote schedules a retry, which waits until
+        // `copy_after`.
         let wanted = self.copy_at.take();
         if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
             if let Some(at) = wanted.filter(|at| *at > decree && self.copies_checkpoints(cx)) {

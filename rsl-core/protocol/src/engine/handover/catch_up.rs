@@ -85,7 +85,8 @@ impl CatchUp {
         self.goal = cx.passed;
         let was_short = mem::replace(&mut self.was_short, is_short);
         if is_short && !was_short && self.brake.is_some() {
-            // A busy application may need long for the votes of this round. One more, without credit, shows that.
+            // A busy application may need long for the votes of this round. One more, without credit, shows
+            // that.
             self.brake = Some(Brake::new(self.member));
             return false;
         }

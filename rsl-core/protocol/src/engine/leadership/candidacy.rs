@@ -30,7 +30,8 @@ pub(super) struct Candidate {
     promised: AppendSeq,
     /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
     freshest: Vote,
-    /// When the Prepare was last due to be sent to all peers. Resends to disconnected peers alone do not update this time.
+    /// When the Prepare was last due to be sent to all peers. Resends to disconnected peers alone do not
+    /// update this time.
     sent_at: Instant,
     /// The candidacy ends without success at this time.
     gives_up_at: Instant,
@@ -50,9 +51,9 @@ pub(in crate::engine) enum Candidacy {
 }
 
 impl Leadership {
-    /// Starts to collect promises for `prepare`, which the caller must already have sent and appended as the last log record. `is_in_place`
-    /// means that the application still regards this replica as primary. In that case, the candidacy has the same timeout as a primary that
-    /// waits for a majority.
+    /// Starts to collect promises for `prepare`, which the caller must already have sent and appended as the
+    /// last log record. `is_in_place` means that the application still regards this replica as primary. In
+    /// that case, the candidacy has the same timeout as a primary that waits for a majority.
     pub(in crate::engine) fn begin_candidacy(
         &mut self,
         cx: &Context,
@@ -89,8 +90,8 @@ impl Leadership {
             return;
         }
         let reported = promise.vote.position();
-        // With pipelining, the candidate need not adopt the vote that the promise reports, because its own log already holds every
-        // committed vote [V7-17].
+        // With pipelining, the candidate need not adopt the vote that the promise reports, because its own
+        // log already holds every committed vote [V7-17].
         let is_linked = candidate.freshest.is_linked();
         if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
             return;
@@ -111,8 +112,8 @@ impl Leadership {
         (!candidate.promises.contains(&member)).then_some(&candidate.prepare)
     }
 
-    /// Ends the candidacy when a majority has promised and the replica's own promise is durable. Returns the vote to propose
-    /// again [PROTO-27].
+    /// Ends the candidacy when a majority has promised and the replica's own promise is durable. Returns the
+    /// vote to propose again [PROTO-27].
     pub(in crate::engine) fn take_victory(&mut self, cx: &Context) -> Option<Vote> {
         let candidate = self.candidate.take_if(|candidate| {
             let has_majority = candidate.promises.len() >= cx.others_needed();
@@ -122,8 +123,8 @@ impl Leadership {
         Some(candidate.freshest)
     }
 
-    /// Schedules an early retry with a higher ballot. Called when this candidate's ballot cannot win, because a peer has promised a higher
-    /// one [HARD-325].
+    /// Schedules an early retry with a higher ballot. Called when this candidate's ballot cannot win, because
+    /// a peer has promised a higher one [HARD-325].
     pub(in crate::engine) fn retry_candidacy_soon(&mut self, cx: &Context, prng: &mut Prng) {
         let pause = Duration::from_micros(prng.below(MAX_RETRY_PAUSE));
         let pause = if cx.settings.fast_failover { pause / 16 } else { pause };
@@ -133,8 +134,8 @@ impl Leadership {
         }
     }
 
-    /// Gives the candidate more time while a long message is being transmitted. A promise carries the member's last vote, which may be
-    /// long.
+    /// Gives the candidate more time while a long message is being transmitted. A promise carries the
+    /// member's last vote, which may be long.
     pub(super) fn prolong_candidacy(&mut self, cx: &Context) {
         if let Some(candidate) = &mut self.candidate {
             candidate.gives_up_at = candidate.gives_up_at.max(cx.now + cx.election_delay);
@@ -163,14 +164,15 @@ impl Leadership {
         }
         if resend_due {
             let message = Named::Prepare(candidate.prepare.clone());
-            // The Prepare is normally resent only when the link to a peer has been idle for a timeout. Join messages go out every second,
-            // so the link may never be idle [PROTO-150]. Therefore the Prepare is also resent after two timeouts, regardless of other
-            // traffic.
+            // The Prepare is normally resent only when the link to a peer has been idle for a timeout. Join
+            // messages go out every second, so the link may never be idle [PROTO-150]. Therefore the Prepare
+            // is also resent after two timeouts, regardless of other traffic.
             let unheard = candidate.sent_at + cx.settings.receive_timeout;
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
             if cx.settings.fast_failover && is_cheap {
-                // Resend the Prepare early. A peer may have ignored it while waiting for status replies, or missed it while reconnecting.
+                // Resend the Prepare early. A peer may have ignored it while waiting for status replies, or
+                // missed it while reconnecting.
                 out.resend_to_idle(cx, &message, has_promised);
             } else {
                 out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);
@@ -178,8 +180,9 @@ impl Leadership {
             let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
             if let Some(candidate) = &mut self.candidate {
                 candidate.resend_at = resend_at;
-                // Advance `sent_at` only when the resend was due for all peers. Resends to disconnected peers are more frequent. If they
-                // advanced `sent_at`, the connected peers would never get a resend.
+                // Advance `sent_at` only when the resend was due for all peers. Resends to disconnected peers
+                // are more frequent. If they advanced `sent_at`, the connected peers would never get a
+                // resend.
                 if cx.now >= unheard + cx.settings.receive_timeout {
                     candidate.sent_at = cx.now;
                 }
@@ -189,8 +192,8 @@ impl Leadership {
     }
 }
 
-/// Verifies the checksum of the vote in `promise`. The empty placeholder vote at the start of a configuration has no checksum, and is also
-/// valid [WIRE-92] [HARD-31].
+/// Verifies the checksum of the vote in `promise`. The empty placeholder vote at the start of a configuration
+/// has no checksum, and is also valid [WIRE-92] [HARD-31].
 fn reported_vote_is_sound(promise: &PrepareAccepted) -> bool {
     let vote = &promise.vote;
     (vote.ballot() == Ballot::EMPTY && vote.header().checksum == 0) || vote.checksum_is_valid()

@@ -1,6 +1,7 @@
-//! The timing of elections with fast fail-over. A closed connection counts as evidence that the primary has failed. The steps of an
-//! election are retried within milliseconds. A member starts an election only if a majority has also lost contact with the primary
-//! (pre-vote). With `fast_failover` off, the legacy library's timing applies.
+//! The timing of elections with fast fail-over. A closed connection counts as evidence that the primary has
+//! failed. The steps of an election are retried within milliseconds. A member starts an election only if a
+//! majority has also lost contact with the primary (pre-vote). With `fast_failover` off, the legacy library's
+//! timing applies.
 
 use std::mem;
 use std::time::Duration;
@@ -36,8 +37,9 @@ impl Leadership {
         }
     }
 
-    /// Treats an incoming vote as a sign that the primary is alive, because a replica gets no heartbeats while it catches up. The primary
-    /// then counts as alive for one `heartbeat_interval`, since votes may be that far apart.
+    /// Treats an incoming vote as a sign that the primary is alive, because a replica gets no heartbeats
+    /// while it catches up. The primary then counts as alive for one `heartbeat_interval`, since votes may be
+    /// that far apart.
     pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
         if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
             self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
@@ -56,8 +58,8 @@ impl Leadership {
             return Duration::ZERO;
         }
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
-        // A long message in transit also counts as contact with a primary. Until a new primary sends its first heartbeat, a long promise or
-        // vote is the only sign that this primary exists.
+        // A long message in transit also counts as contact with a primary. Until a new primary sends its
+        // first heartbeat, a long promise or vote is the only sign that this primary exists.
         let counts_traffic = cx.settings.fast_failover || heartbeat.is_some();
         let traffic = counts_traffic.then_some(self.traffic.heard_at());
         let is_closed = heartbeat.is_some() && subscription.is_closed();
@@ -86,8 +88,8 @@ impl Leadership {
         }
     }
 
-    /// Sets the timer for the first election in a new configuration. The previous `primary` gets the shortest timeout if it is still a
-    /// voter.
+    /// Sets the timer for the first election in a new configuration. The previous `primary` gets the shortest
+    /// timeout if it is still a voter.
     pub(in crate::engine) fn hasten_first_election(
         &mut self,
         cx: &Context,
@@ -101,8 +103,8 @@ impl Leadership {
         self.pause = Duration::ZERO;
     }
 
-    /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The round of status queries before an
-    /// election serves as the pre-vote.
+    /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The
+    /// round of status queries before an election serves as the pre-vote.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
         let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
         cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()

@@ -1,7 +1,7 @@
 //! Makes a primary step down if a majority no longer replies, or if the primary's log writes hang.
 //!
-//! As long as the members reply, a stalled primary only stops proposing (see `watch_progress`). It keeps its requests until another primary
-//! is elected, because no successor would do better if all disks are slow.
+//! As long as the members reply, a stalled primary only stops proposing (see `watch_progress`). It keeps its
+//! requests until another primary is elected, because no successor would do better if all disks are slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,10 +23,11 @@ pub(in crate::engine) enum Tenure {
     StepsDown,
 }
 
-/// Tracks how long a primary has waited for replies from a majority, and for its own log writes. Both are checked every second while a vote
-/// or a log write is pending.
+/// Tracks how long a primary has waited for replies from a majority, and for its own log writes. Both are
+/// checked every second while a vote or a log write is pending.
 ///
-/// Each check adds at most two seconds to the measured waiting time. Otherwise a suspended process would step down as soon as it resumed.
+/// Each check adds at most two seconds to the measured waiting time. Otherwise a suspended process would step
+/// down as soon as it resumed.
 #[derive(Debug, Default)]
 pub(super) struct QuorumCheck {
     /// The time of the last check.
@@ -50,7 +51,8 @@ impl QuorumCheck {
 }
 
 impl Leadership {
-    /// Restarts the clock of the quorum check when a vote is proposed, unless earlier log writes are still pending.
+    /// Restarts the clock of the quorum check when a vote is proposed, unless earlier log writes are still
+    /// pending.
     pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
         if cx.log.all_durable() {
             self.check.checked_at = cx.now;
@@ -80,8 +82,8 @@ impl Leadership {
         waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
     }
 
-    /// Makes the primary step down if no majority replies, or if a log write hangs, for longer than a timeout. Before the timeout expires,
-    /// queries the members that have not replied [HARD-323].
+    /// Makes the primary step down if no majority replies, or if a log write hangs, for longer than a
+    /// timeout. Before the timeout expires, queries the members that have not replied [HARD-323].
     pub(in crate::engine) fn check_quorum(
         &mut self,
         cx: &Context,
@@ -121,8 +123,9 @@ impl Leadership {
         Tenure::Continues
     }
 
-    /// Sends a status query to the voters that have not replied. Even a busy member, or one with a slow disk, answers such a
-    /// query [PROTO-48]. The query is sent without waiting for local log writes, because those may be hung.
+    /// Sends a status query to the voters that have not replied. Even a busy member, or one with a slow disk,
+    /// answers such a query [PROTO-48]. The query is sent without waiting for local log writes, because those
+    /// may be hung.
     fn query_silent_peers(&self, cx: &Context, out: &mut Emitter) {
         let query = Named::StatusQuery(cx.own_header(cx.accepted.ballot()));
         let silent = cx.voters().filter(|member| !self.check.answered.contains(member));
@@ -132,8 +135,8 @@ impl Leadership {
     }
 }
 
-/// Returns true if this primary is waiting for a majority or for a log write. Always false for a sole voter, which never steps down because
-/// no other member can take over.
+/// Returns true if this primary is waiting for a majority or for a log write. Always false for a sole voter,
+/// which never steps down because no other member can take over.
 fn waits_as_primary(cx: &Context, proposer: &Proposer) -> bool {
     let waits = proposer.has_votes_in_flight() || !cx.log.all_durable();
     cx.role == Role::Primary && !cx.decides_alone() && waits

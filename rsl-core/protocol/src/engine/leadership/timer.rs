@@ -10,8 +10,8 @@ use crate::types::{Instant, MemberId};
 /// A founder delays its first election by this much for each founder that has a higher id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
-/// The election timer. When it fires, a secondary asks the other members for their status, and may then start an election. A newer vote
-/// resets the timer. `None` means that the timer is not set.
+/// The election timer. When it fires, a secondary asks the other members for their status, and may then start
+/// an election. A newer vote resets the timer. `None` means that the timer is not set.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimer(Option<Instant>);
 
@@ -26,7 +26,8 @@ impl ElectionTimer {
 pub(in crate::engine) enum Reason {
     /// This replica has accepted a vote for another decree [PROTO-66].
     NextVote { received_at: Instant },
-    /// This replica has promised a higher ballot. The timer gives that ballot's candidate time to win [PROTO-69].
+    /// This replica has promised a higher ballot. The timer gives that ballot's candidate time to
+    /// win [PROTO-69].
     HigherPromise,
     /// A heartbeat of the primary has arrived.
     Heartbeat,
@@ -34,14 +35,16 @@ pub(in crate::engine) enum Reason {
     LongMessage,
     /// The connection to the primary has closed.
     PrimaryClosed,
-    /// This replica is a secondary, and so must always have an election timer. Later votes may never set that timer: the replica may reject
-    /// them all because it has promised a higher ballot, and fetching a re-proposed vote sets no timer [PROTO-117].
+    /// This replica is a secondary, and so must always have an election timer. Later votes may never set that
+    /// timer: the replica may reject them all because it has promised a higher ballot, and fetching a
+    /// re-proposed vote sets no timer [PROTO-117].
     Following,
-    /// A round of status queries has ended. `age` is the time since any replying member last received a vote [PROTO-117].
+    /// A round of status queries has ended. `age` is the time since any replying member last received a
+    /// vote [PROTO-117].
     StatusRound { age: Duration },
-    /// This replica has just founded the set. All founders finish at about the same time, and the Prepare of a slower founder would depose
-    /// a newly elected primary. So the founders start their elections one after another. The founder with the highest id goes first,
-    /// because its first ballot is the highest [V7-57].
+    /// This replica has just founded the set. All founders finish at about the same time, and the Prepare of
+    /// a slower founder would depose a newly elected primary. So the founders start their elections one after
+    /// another. The founder with the highest id goes first, because its first ballot is the highest [V7-57].
     Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,
@@ -49,9 +52,11 @@ pub(in crate::engine) enum Reason {
     Prevented { until: Instant },
     /// The application has declined to become primary, or the ballot numbers are exhausted [PROTO-124].
     Declined,
-    /// This replica has stepped down. It starts an election only if the other members fail to elect a primary [HARD-321].
+    /// This replica has stepped down. It starts an election only if the other members fail to elect a
+    /// primary [HARD-321].
     Relinquished,
-    /// A new configuration has started, and fast fail-over is on. The previous `primary` gets the shortest timeout if it is still a voter.
+    /// A new configuration has started, and fast fail-over is on. The previous `primary` gets the shortest
+    /// timeout if it is still a voter.
     NewConfiguration { primary: MemberId },
     /// This replica is not a member [PROTO-74].
     Removed,

@@ -1,4 +1,5 @@
-//! Long messages on slow links. While a long message is being transmitted, no timer treats the lack of other messages as a failure.
+//! Long messages on slow links. While a long message is being transmitted, no timer treats the lack of other
+//! messages as a failure.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,8 @@ impl Leadership {
         self.traffic.moving.insert(member);
     }
 
-    /// Removes and returns one of the peers whose long message has made progress since the last call of the engine.
+    /// Removes and returns one of the peers whose long message has made progress since the last call of the
+    /// engine.
     pub(in crate::engine) fn take_traffic(&mut self) -> Option<MemberId> {
         self.traffic.moving.pop_first()
     }
@@ -51,8 +53,8 @@ impl Leadership {
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         self.prolong_candidacy(cx);
-        // While the primary or candidate is still sending long messages to slow members, the faster members receive nothing. Send `Busy` so
-        // that the faster members do not start an election.
+        // While the primary or candidate is still sending long messages to slow members, the faster members
+        // receive nothing. Send `Busy` so that the faster members do not start an election.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);

@@ -24,7 +24,8 @@ pub(in crate::engine) enum Learned {
 }
 
 impl Learner {
-    /// Validates a log record that was fetched from another member. An error contains the reason, and ends the fetch.
+    /// Validates a log record that was fetched from another member. An error contains the reason, and ends
+    /// the fetch.
     pub(in crate::engine) fn check_record(
         &mut self,
         cx: &Context,
@@ -35,8 +36,9 @@ impl Learner {
         if record.header().configuration != cx.configuration.number {
             return Err("a record of another configuration");
         }
-        // Check only a Prepare for an implausibly high ballot, because it may come from a faulty candidate, whereas a vote comes from an
-        // elected primary. Skip the check if this replica has no ballot to compare with [HARD-306].
+        // Check only a Prepare for an implausibly high ballot, because it may come from a faulty candidate,
+        // whereas a vote comes from an elected primary. Skip the check if this replica has no ballot to
+        // compare with [HARD-306].
         let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
         if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
             return Err("an implausible ballot");
@@ -47,8 +49,9 @@ impl Learner {
         Ok(())
     }
 
-    /// Clears a conflict between a fetched vote and the locally accepted vote, if `record` replaces both with a higher ballot. Returns
-    /// false if a conflict remains and `record` is not a Prepare. Accepting `record` would then commit the wrong value [DEC-21].
+    /// Clears a conflict between a fetched vote and the locally accepted vote, if `record` replaces both with
+    /// a higher ballot. Returns false if a conflict remains and `record` is not a Prepare. Accepting `record`
+    /// would then commit the wrong value [DEC-21].
     fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
         let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
@@ -60,16 +63,16 @@ impl Learner {
         learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
-    /// Records that the fetch has delivered the log record that commits a configuration change. The next fetched vote must follow the
-    /// newest accepted vote.
+    /// Records that the fetch has delivered the log record that commits a configuration change. The next
+    /// fetched vote must follow the newest accepted vote.
     pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
         if let Some(learning) = &mut self.learning {
             learning.last = Some(cx.accepted.position());
         }
     }
 
-    /// Handles a fetched vote, and returns the votes to accept. An `Err` means that nothing is accepted, and says whether the transfer
-    /// continues.
+    /// Handles a fetched vote, and returns the votes to accept. An `Err` means that nothing is accepted, and
+    /// says whether the transfer continues.
     pub(in crate::engine) fn take_vote(
         &mut self,
         cx: &Context,
@@ -80,8 +83,8 @@ impl Learner {
             let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
             learning.follow_stream(cx, window, vote)
         } else if cx.accepted.is_linked() {
-            // This vote is not linked to its predecessor, but the newest accepted vote is. Unlinked votes always come first in a log, so
-            // this vote is old and is skipped.
+            // This vote is not linked to its predecessor, but the newest accepted vote is. Unlinked votes
+            // always come first in a log, so this vote is old and is skipped.
             Err(Learned::Continue)
         } else {
             self.take_unlinked(cx, vote)
@@ -95,8 +98,8 @@ impl Learner {
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
             None if position.decree == current.decree || follows_zero => true,
-            // The source's log starts after the end of the local log. So its first vote must directly follow the newest local vote, just as
-            // a vote from the primary must.
+            // The source's log starts after the end of the local log. So its first vote must directly follow
+            // the newest local vote, just as a vote from the primary must.
             None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
             None => cx.settings.stores_state,
             Some(last) => {
@@ -104,7 +107,8 @@ impl Learner {
                     && (position.decree == current.decree || position.decree.follows(current.decree))
             }
         };
-        // Detect whether the source has committed the decree after this replica's newest vote, but under a lower ballot than that vote has.
+        // Detect whether the source has committed the decree after this replica's newest vote, but under a
+        // lower ballot than that vote has.
         let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
         if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
             return Err(Learned::Failed(FORGOTTEN_ELECTION));
@@ -127,12 +131,14 @@ impl Learner {
         }
         let mut taken = VecDeque::with_capacity(2);
         if !position.is_next(&current) {
-            // The fetched vote for the next decree has a higher ballot than the newest vote in the local log. To keep the log in order,
-            // this replica constructs a filler vote and inserts it between the two. It never acknowledges the filler vote [XFER-16].
+            // The fetched vote for the next decree has a higher ballot than the newest vote in the local log.
+            // To keep the log in order, this replica constructs a filler vote and inserts it between the two.
+            // It never acknowledges the filler vote [XFER-16].
             RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {
-                // Decree 0 is empty under every ballot, so it can be logged under the ballot of `vote` [HARD-397].
+                // Decree 0 is empty under every ballot, so it can be logged under the ballot of
+                // `vote` [HARD-397].
                 let header = Header { decree: Decree::ZERO, payload: 0, ..*vote.header() };
                 Vote::new(header, &VoteContent { cookie, ..VoteContent::default() })
             } else {
@@ -147,7 +153,8 @@ impl Learner {
         Ok(taken)
     }
 
-    /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the log and the cached votes.
+    /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the
+    /// log and the cached votes.
     pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
         let first = acceptor.cache().first_decree();
         let Some(learning) = &mut self.learning else { return Learned::Continue };

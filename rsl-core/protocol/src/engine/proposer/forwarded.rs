@@ -1,5 +1,6 @@
-//! Handles, on the primary, the batches of requests that other members have [forwarded](crate::engine::forwarding). Batches are accepted in
-//! order and at most once, and a batch is never split across votes.
+//! Handles, on the primary, the batches of requests that other members have
+//! [forwarded](crate::engine::forwarding). Batches are accepted in order and at most once, and a batch is
+//! never split across votes.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +9,21 @@ use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named, Placement};
 
-/// The size in bytes from which the primary confirms receipt of a forwarded batch immediately. Without that confirmation, the sender would
-/// resend a large batch that is still waiting in the primary's queue.
+/// The size in bytes from which the primary confirms receipt of a forwarded batch immediately. Without that
+/// confirmation, the sender would resend a large batch that is still waiting in the primary's queue.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// Deduplicates forwarded batches. Holds the last batch number for each member and run (process lifetime). Entries are kept for the whole
-/// term, because otherwise a delayed duplicate of a run's first batch would be accepted again.
+/// Deduplicates forwarded batches. Holds the last batch number for each member and run (process lifetime).
+/// Entries are kept for the whole term, because otherwise a delayed duplicate of a run's first batch would be
+/// accepted again.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Run {
     last: u64,
-    /// Bit `i` is set if batch number `last - i` was refused. This is remembered because the sender resends the batch if the refusal
-    /// message is lost.
+    /// Bit `i` is set if batch number `last - i` was refused. This is remembered because the sender resends
+    /// the batch if the refusal message is lost.
     refused: u64,
 }
 
@@ -62,8 +64,8 @@ impl Proposer {
             .filter(move |placement| placement.decree > acknowledged)
     }
 
-    /// For each process of `member` that has forwarded batches, returns the id of the last batch that this primary may have proposed. The
-    /// primary has proposed no later batch from that process.
+    /// For each process of `member` that has forwarded batches, returns the id of the last batch that this
+    /// primary may have proposed. The primary has proposed no later batch from that process.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
             let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
@@ -72,15 +74,16 @@ impl Proposer {
         self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
     }
 
-    /// Returns true if the primary already tracks forwarded batches from this process of `member`, or has room to track one more process in
-    /// this term. `run` is the id of the process.
+    /// Returns true if the primary already tracks forwarded batches from this process of `member`, or has
+    /// room to track one more process in this term. `run` is the id of the process.
     pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
         let Taken(taken) = &self.taken;
         taken.contains_key(&(member, run))
             || taken.range((member, 0)..=(member, u64::MAX)).count() < cx.settings.limits.forwarding_runs
     }
 
-    /// Queues a forwarded batch if it is the next in its sender's sequence. Returns a reply if the sender needs one immediately.
+    /// Queues a forwarded batch if it is the next in its sender's sequence. Returns a reply if the sender
+    /// needs one immediately.
     pub(in crate::engine) fn on_forward(
         &mut self,
         cx: &Context,
@@ -103,7 +106,8 @@ impl Proposer {
         let envelope = envelope_len(cx.version, &self.cookie);
         let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
         let queued = self.queue.len();
-        // The primary's own requests are exempt from this limit, because they were already limited on submission.
+        // The primary's own requests are exempt from this limit, because they were already limited on
+        // submission.
         let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
         let is_refused = is_full || envelope + len > cx.vote_limit;
         self.taken.0.insert(key, Run { last: id.number, refused: refused << 1 | u64::from(is_refused) });

@@ -40,13 +40,14 @@ impl Queue {
         self.0.is_empty()
     }
 
-    /// Whether the next vote may be in flight together with others: it ends neither the configuration nor the leadership.
+    /// Whether the next vote may be in flight together with others: it ends neither the configuration nor the
+    /// leadership.
     pub(super) fn may_follow(&self) -> bool {
         self.0.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
-    /// Drops the forwarded requests, which are valid for one term only. Locally submitted requests stay, because a primary that is the only
-    /// voting member keeps its queue across a membership change.
+    /// Drops the forwarded requests, which are valid for one term only. Locally submitted requests stay,
+    /// because a primary that is the only voting member keeps its queue across a membership change.
     pub(super) fn drop_forwarded(&mut self) {
         self.0.retain_mut(|vote| {
             if mem::take(&mut vote.shares).is_empty() {
@@ -64,8 +65,8 @@ impl Queue {
         self.0.iter().map(|vote| vote.len).sum()
     }
 
-    /// Returns the last queued vote if it still accepts requests and has room for `len` more bytes. Otherwise queues and returns a new
-    /// vote [PROTO-97].
+    /// Returns the last queued vote if it still accepts requests and has room for `len` more bytes. Otherwise
+    /// queues and returns a new vote [PROTO-97].
     fn vote_for(&mut self, len: u64, exclusive: bool, envelope: u64, max_len: u64) -> &mut QueuedVote {
         let joins = !exclusive && self.0.back().is_some_and(|last| !last.closed && last.len + len <= max_len);
         if !joins {

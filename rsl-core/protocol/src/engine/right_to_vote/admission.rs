@@ -1,12 +1,14 @@
-//! Admission decides when a replica may vote, if its data directory may have lost promises or votes [HARD-395].
+//! Admission decides when a replica may vote, if its data directory may have lost promises or
+//! votes [HARD-395].
 //!
-//! An acceptor that forgets can break consensus, and a member cannot tell whether its empty directory is new or wiped. The rule: **a member
-//! votes in a configuration only when it holds everything that it may have promised or accepted there.** `admission/rule.rs` lists the ways
-//! to prove this condition, and ADR 0023 explains why they are safe. Until the condition is proved, the replica only catches up.
+//! An acceptor that forgets can break consensus, and a member cannot tell whether its empty directory is new
+//! or wiped. The rule: **a member votes in a configuration only when it holds everything that it may have
+//! promised or accepted there.** `admission/rule.rs` lists the ways to prove this condition, and ADR 0023
+//! explains why they are safe. Until the condition is proved, the replica only catches up.
 //!
-//! After a restart, the votes that the replica has learned must not be mistaken for votes that it held before the loss. A legacy program
-//! must not vote with the directory either. So the driver marks the directory at its first start (`promise.dat`), and the replica votes
-//! only after the mark is gone.
+//! After a restart, the votes that the replica has learned must not be mistaken for votes that it held before
+//! the loss. A legacy program must not vote with the directory either. So the driver marks the directory at
+//! its first start (`promise.dat`), and the replica votes only after the mark is gone.
 
 mod newcomers;
 mod progress;
@@ -34,10 +36,12 @@ pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
 pub use wait::Wait;
 
-/// How long a replica waits before it logs why it may not vote. It repeats the message every `REPORT_INTERVAL`.
+/// How long a replica waits before it logs why it may not vote. It repeats the message every
+/// `REPORT_INTERVAL`.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long the only voting member of a set waits at startup for answers from the non-voting members, as a multiple of the election delay.
+/// How long the only voting member of a set waits at startup for answers from the non-voting members, as a
+/// multiple of the election delay.
 const NON_VOTER_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry that this replica has sent since it started.
@@ -54,16 +58,16 @@ struct InquiryAnswer {
     heard_at: Duration,
 }
 
-/// The values of `Loss::waited` and `Loss::asked` at the moment when an operator vouched for this replica. Members that replied before then
-/// are queried again, because their logs may have grown.
+/// The values of `Loss::waited` and `Loss::asked` at the moment when an operator vouched for this replica.
+/// Members that replied before then are queried again, because their logs may have grown.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     waited: Duration,
     asked: u64,
 }
 
-/// The state of a replica that may have lost promises or votes, including the information that it has gathered to decide when it may vote
-/// again.
+/// The state of a replica that may have lost promises or votes, including the information that it has
+/// gathered to decide when it may vote again.
 #[derive(Debug)]
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
@@ -74,7 +78,8 @@ struct Loss {
     founding: Founding,
     /// The highest configuration number that this replica has heard of. It is stored in `promise.dat`.
     heard_of: u32,
-    /// When a replica of a later configuration last answered or invited this one, measured on the `waited` clock.
+    /// When a replica of a later configuration last answered or invited this one, measured on the `waited`
+    /// clock.
     later_heard_at: Option<Duration>,
     /// The number of the configuration to which `answers` applies.
     configuration: u32,
@@ -82,25 +87,28 @@ struct Loss {
     listened: Duration,
     /// When `listened` was last updated.
     listened_at: Option<Instant>,
-    /// The total time spent waiting for replies from the other members. It excludes time spent fetching from another member, because the
-    /// replica sends no queries then.
+    /// The total time spent waiting for replies from the other members. It excludes time spent fetching from
+    /// another member, because the replica sends no queries then.
     waited: Duration,
     answers: BTreeMap<MemberId, InquiryAnswer>,
-    /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own ballot.
+    /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own
+    /// ballot.
     primary: Option<Position>,
     /// The value that `waited` had when `primary` was set.
     primary_at: Duration,
     /// The sequence number of the last `Inquiry` message that this replica sent.
     asked: u64,
-    /// A reply is stale if the number of its inquiry is below this value. This applies only to replies from members with a complete log.
+    /// A reply is stale if the number of its inquiry is below this value. This applies only to replies from
+    /// members with a complete log.
     valid_from: u64,
-    /// The time of the last message from each replica. If the table is full, any further non-members share one entry under the empty member
-    /// id, so that their messages still count.
+    /// The time of the last message from each replica. If the table is full, any further non-members share
+    /// one entry under the empty member id, so that their messages still count.
     callers: BTreeMap<MemberId, Instant>,
-    /// The last Prepare received in this configuration. It is kept until this replica may vote, because the candidate would take seconds to
-    /// resend it.
+    /// The last Prepare received in this configuration. It is kept until this replica may vote, because the
+    /// candidate would take seconds to resend it.
     prepare: Option<(Origin, Prepare)>,
-    /// The append that must be durable before the replica may vote. Set once all missing data has been recovered.
+    /// The append that must be durable before the replica may vote. Set once all missing data has been
+    /// recovered.
     ends_at: Option<AppendSeq>,
     /// The next time at which this replica logs why it may not vote.
     report_at: Instant,
@@ -109,7 +117,8 @@ struct Loss {
 }
 
 impl Loss {
-    /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. Removes that marker from `disk.relearn`.
+    /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. Removes that marker
+    /// from `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set starts with a checkpoint for decree 0, which contains only the member list.
@@ -120,7 +129,8 @@ impl Loss {
         (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
-    /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts from `asked`.
+    /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts
+    /// from `asked`.
     fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
         Loss {
             proved: Progress::default(),
@@ -147,24 +157,26 @@ impl Loss {
     }
 }
 
-/// Decides whether this replica may vote. Tracks the promises and log entries that the replica may have lost, and how far its log is known
-/// to have reached.
+/// Decides whether this replica may vote. Tracks the promises and log entries that the replica may have lost,
+/// and how far its log is known to have reached.
 #[derive(Debug)]
 pub(in crate::engine) struct Admission {
-    /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost. The replica must fetch that
-    /// decree again before it votes.
+    /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost. The
+    /// replica must fetch that decree again before it votes.
     relearn: Option<Position>,
-    /// Set while any of this replica's promises or votes may have been lost. The replica does not vote during that time.
+    /// Set while any of this replica's promises or votes may have been lost. The replica does not vote during
+    /// that time.
     loss: Option<Loss>,
     newcomers: Newcomers,
     /// What was last written to the progress file (which records how far the log has reached), and when.
     noted: Noted,
     /// Whether this replica's most recent right to vote came from being a founder of the set.
     has_founded: bool,
-    /// The replica's start time. It is set if the log looked complete at startup, and cleared once the replica participates. Until then,
-    /// the data directory may still turn out to be a stale copy.
+    /// The replica's start time. It is set if the log looked complete at startup, and cleared once the
+    /// replica participates. Until then, the data directory may still turn out to be a stale copy.
     unconfirmed_since: Option<Instant>,
-    /// The newest vote of each non-voting member that was ahead in its last answer. Recorded only while `unconfirmed_since` is set.
+    /// The newest vote of each non-voting member that was ahead in its last answer. Recorded only while
+    /// `unconfirmed_since` is set.
     ahead: BTreeMap<MemberId, Newest>,
 }
 
@@ -187,15 +199,15 @@ impl Admission {
         self.loss.is_some() || self.relearn.is_some()
     }
 
-    /// Returns true if this replica is the sole voter and must query the non-voting members before it becomes primary. Only those members
-    /// can detect that its directory is a stale copy [V7-46].
+    /// Returns true if this replica is the sole voter and must query the non-voting members before it becomes
+    /// primary. Only those members can detect that its directory is a stale copy [V7-46].
     pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
         let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
         (cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)) || self.trails_non_voter(cx)
     }
 
-    /// Returns true if this replica is the sole voter and a non-voting member is ahead of it. The replica then waits without a timeout,
-    /// because the missing entries may have been acknowledged to clients.
+    /// Returns true if this replica is the sole voter and a non-voting member is ahead of it. The replica
+    /// then waits without a timeout, because the missing entries may have been acknowledged to clients.
     pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
         cx.decides_alone()
             && self.unconfirmed_since.is_some()
@@ -205,7 +217,8 @@ impl Admission {
                 .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
     }
 
-    /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries that this replica lacks.
+    /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries
+    /// that this replica lacks.
     pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, ahead: Option<Newest>) {
         if let Some(newest) = ahead
             && self.asks_non_voters(cx)
@@ -216,7 +229,8 @@ impl Admission {
         }
     }
 
-    /// Records whether a member that answers from a later configuration is ahead. The status round never sees such an answer.
+    /// Records whether a member that answers from a later configuration is ahead. The status round never sees
+    /// such an answer.
     pub(in crate::engine) fn note_later_position(
         &mut self,
         cx: &Context,
@@ -227,26 +241,30 @@ impl Admission {
         if header.configuration <= cx.configuration.number || !cx.is_peer(header.member, from) {
             return;
         }
-        // An ordinary crash can leave the member one decree ahead, because the decision of a change is sent before it is logged.
+        // An ordinary crash can leave the member one decree ahead, because the decision of a change is sent
+        // before it is logged.
         let is_ahead = response.state != Role::Inactive as u32 && header.decree > cx.accepted.decree().next();
-        // Compare only the decrees, because the header names the owner of a linked ballot by its place in another list of members.
+        // Compare only the decrees, because the header names the owner of a linked ballot by its place in
+        // another list of members.
         let newest = Newest { position: header.position(), is_linked: false };
         self.note_position(cx, header.member, is_ahead.then_some(newest));
     }
 
-    /// Records that the replica has finished querying the other members at startup, and now participates in the set.
+    /// Records that the replica has finished querying the other members at startup, and now participates in
+    /// the set.
     pub(in crate::engine) const fn on_taking_part(&mut self) {
         self.unconfirmed_since = None;
     }
 
-    /// Returns the data-loss marker to persist in the data directory, if any. The marker is encoded as a `Position`.
+    /// Returns the data-loss marker to persist in the data directory, if any. The marker is encoded as a
+    /// `Position`.
     pub(in crate::engine) fn mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
-    /// Remembers how far the log reached before the data loss, as recorded on disk in the progress file. Call this before the engine
-    /// handles its first event.
+    /// Remembers how far the log reached before the data loss, as recorded on disk in the progress file. Call
+    /// this before the engine handles its first event.
     pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.proved = progress;
@@ -265,11 +283,11 @@ impl Admission {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
-        // Number the `Inquiry` messages starting from `cx.run`, the random id of this process. The data was lost before the process
-        // started, so the replies to all of its inquiries are valid.
+        // Number the `Inquiry` messages starting from `cx.run`, the random id of this process. The data was
+        // lost before the process started, so the replies to all of its inquiries are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // More data was lost than the local files showed, so it is no longer enough to catch up to the newest vote in those files. If the
-        // replica was about to regain its right to vote, cancel that too.
+        // More data was lost than the local files showed, so it is no longer enough to catch up to the newest
+        // vote in those files. If the replica was about to regain its right to vote, cancel that too.
         loss.proved.newest = None;
         loss.ends_at = None;
         loss.proved.chosen = loss.proved.chosen.max(held);
@@ -286,8 +304,8 @@ impl Admission {
         self.has_founded
     }
 
-    /// Handles an operator's vouch. A gap in the log becomes an ordinary loss, so that the replica still asks the other members, and copies
-    /// what they have before it votes.
+    /// Handles an operator's vouch. A gap in the log becomes an ordinary loss, so that the replica still asks
+    /// the other members, and copies what they have before it votes.
     pub(in crate::engine) fn vouch(&mut self, cx: &Context) {
         if let Some(missing) = self.relearn {
             self.begin_loss(cx, missing.decree);
@@ -304,16 +322,16 @@ impl Admission {
         }
     }
 
-    /// Resets the tracking of lost data after this replica has joined another set, because the evidence gathered in the previous set no
-    /// longer applies [V7-55].
+    /// Resets the tracking of lost data after this replica has joined another set, because the evidence
+    /// gathered in the previous set no longer applies [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
         }
     }
 
-    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it is sent without waiting for
-    /// pending log writes.
+    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it is
+    /// sent without waiting for pending log writes.
     pub(in crate::engine) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
         let Some(loss) = &mut self.loss else { return };
         loss.asked += 1;
@@ -321,7 +339,8 @@ impl Admission {
         out.send(cx, to, message);
     }
 
-    /// Describes this replica's possible data loss, for its reply to an `Inquiry` message. Returns `None` if the log is complete.
+    /// Describes this replica's possible data loss, for its reply to an `Inquiry` message. Returns `None` if
+    /// the log is complete.
     pub(in crate::engine) fn doubt(&self, cx: &Context) -> Option<Doubt> {
         let has_history = match &self.loss {
             Some(loss) if loss.holds_all(cx) => return None,
@@ -354,8 +373,9 @@ impl Admission {
             Some(newest.position).filter(|vote| leads && vote.ballot == promised),
         );
         let known = loss.answers.get(&header.member).copied();
-        // If the member's log is complete, keep its first reply. The replies determine the decree that this replica must catch up to. If
-        // each reply raised that target, this replica might never catch up with a busy primary.
+        // If the member's log is complete, keep its first reply. The replies determine the decree that this
+        // replica must catch up to. If each reply raised that target, this replica might never catch up with
+        // a busy primary.
         if let Some(first) = loss.answers.get_mut(&header.member)
             && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
@@ -370,9 +390,9 @@ impl Admission {
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // The sender may have lost data too. If it was primary, it may have committed entries by counting this replica's
-            // acknowledgement, and both may have lost those entries since. Earlier replies from other members may not include those
-            // entries, so query those members again.
+            // The sender may have lost data too. If it was primary, it may have committed entries by counting
+            // this replica's acknowledgement, and both may have lost those entries since. Earlier replies
+            // from other members may not include those entries, so query those members again.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -382,8 +402,9 @@ impl Admission {
         }
     }
 
-    /// Handles a member's status query. The query shows that the member is running, so this replica asks at once for the member's newest
-    /// vote and promise (an `Inquiry`), instead of waiting for the next round of inquiries.
+    /// Handles a member's status query. The query shows that the member is running, so this replica asks at
+    /// once for the member's newest vote and promise (an `Inquiry`), instead of waiting for the next round of
+    /// inquiries.
     pub(in crate::engine) fn note_query(
         &mut self,
         cx: &Context,
@@ -398,7 +419,8 @@ impl Admission {
         }
     }
 
-    /// Records who sent a message, and when. This is needed only while this replica might still become a founder of a new set.
+    /// Records who sent a message, and when. This is needed only while this replica might still become a
+    /// founder of a new set.
     pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
@@ -410,8 +432,9 @@ impl Admission {
         }
     }
 
-    /// Records that the sender of an answer or an invitation is running, if it is ahead in a later configuration. Such a replica never
-    /// appears among the answers, and would otherwise pass for a silent one.
+    /// Records that the sender of an answer or an invitation is running, if it is ahead in a later
+    /// configuration. Such a replica never appears among the answers, and would otherwise pass for a silent
+    /// one.
     pub(in crate::engine) fn note_later_configuration(&mut self, cx: &Context, header: &Header) {
         let is_ahead =
             header.configuration > cx.configuration.number && header.decree >= cx.accepted.decree();
@@ -435,8 +458,8 @@ impl Admission {
             loss.primary = None;
             loss.waited = Duration::ZERO;
             loss.configuration = number;
-            // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated time, because it has been
-            // listening since it started.
+            // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated
+            // time, because it has been listening since it started.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
@@ -450,8 +473,9 @@ impl Admission {
         }
     }
 
-    /// Checks whether this replica has recovered all data that it may have lost. When the check first succeeds, returns the reason why
-    /// voting is safe again. Until then, logs what the replica is waiting for.
+    /// Checks whether this replica has recovered all data that it may have lost. When the check first
+    /// succeeds, returns the reason why voting is safe again. Until then, logs what the replica is waiting
+    /// for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
@@ -486,8 +510,8 @@ impl Admission {
         self.loss.as_ref()?.listens_at()
     }
 
-    /// Returns a Prepare for the highest ballot that other members have reported. This replica must promise that ballot, because a
-    /// candidate may still rely on a promise that this replica has lost.
+    /// Returns a Prepare for the highest ballot that other members have reported. This replica must promise
+    /// that ballot, because a candidate may still rely on a promise that this replica has lost.
     pub(in crate::engine) fn promise_to_restore(
         &self,
         cx: &Context,
@@ -495,7 +519,8 @@ impl Admission {
         acceptor: &Acceptor,
     ) -> Option<Prepare> {
         let answers = self.loss.iter().flat_map(|loss| &loss.answers);
-        // Skip ballots without a member id. They come from a configuration change, and belong to no candidate.
+        // Skip ballots without a member id. They come from a configuration change, and belong to no
+        // candidate.
         let (honest, absurd): (Vec<_>, Vec<_>) = answers
             .map(|(member, answer)| (*member, *answer))
             .filter(|(_, answer)| answer.promised > cx.promised && !answer.promised.member.is_empty())
@@ -516,8 +541,8 @@ impl Admission {
         }
     }
 
-    /// Lets the directory vote if the records that make up for the loss are durable. Returns the Prepare that was kept
-    /// meanwhile, if any.
+    /// Lets the directory vote if the records that make up for the loss are durable. Returns the Prepare that
+    /// was kept meanwhile, if any.
     pub(in crate::engine) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| cx.log.is_durable(seq)));
         ended?.prepare

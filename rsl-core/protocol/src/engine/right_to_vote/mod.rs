@@ -2,8 +2,8 @@
 //!
 //! # The whole rule
 //!
-//! A promise or an acknowledgement counts only if all conditions in the two tables hold. Every crate keeps its part of the rule in a folder
-//! named `right_to_vote`.
+//! A promise or an acknowledgement counts only if all conditions in the two tables hold. Every crate keeps
+//! its part of the rule in a folder named `right_to_vote`.
 //!
 //! | the member | or else | decided in |
 //! |---|---|---|
@@ -18,9 +18,9 @@
 //! | 6. has the same history | as in 5; a member that differs from a majority stops | node: `state_check/differences.rs` |
 //! | 7. still holds all that it once reported | as in 5; the sender is then in doubt | node: `generations.rs` |
 //!
-//! A member is *in doubt* if it may have lost promises or votes. That is so if its directory is empty, if its files show a loss, if another
-//! member remembers that it held more, or if it has given up a provisional identity. It votes again only with one of these kinds of
-//! evidence (`admission/rule.rs`):
+//! A member is *in doubt* if it may have lost promises or votes. That is so if its directory is empty, if its
+//! files show a loss, if another member remembers that it held more, or if it has given up a provisional
+//! identity. It votes again only with one of these kinds of evidence (`admission/rule.rs`):
 //!
 //! | name | evidence |
 //! |---|---|
@@ -30,8 +30,9 @@
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
-//! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole voter has no other voter that
-//! could detect its loss of data, so it asks its non-voting members before it leads.
+//! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole
+//! voter has no other voter that could detect its loss of data, so it asks its non-voting members before it
+//! leads.
 //!
 //! # What a member stores in its directory
 //!
@@ -43,8 +44,9 @@
 //! | `identity.dat` | its set, generation, list, founding and difference | the first message or record that depends on it |
 //! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: if lost, a check may miss a fault |
 //!
-//! Every read and every write of `identity.dat` checks these [invariants](crate::format::DirectoryRecord::broken_invariant). A file that
-//! breaks an invariant is damaged, and a replica that would write such a file fails an assertion.
+//! Every read and every write of `identity.dat` checks these
+//! [invariants](crate::format::DirectoryRecord::broken_invariant). A file that breaks an invariant is
+//! damaged, and a replica that would write such a file fails an assertion.
 //!
 //! 1. The file lists each other member once.
 //! 2. Its list of members is in ascending order.

@@ -136,8 +136,8 @@ fn a_run_of_votes_gets_one_answer() {
     assert_eq!(replica.log.len(), 3);
 }
 
-/// An invalid vote after a valid one does not suppress the answer to the valid one, and is not logged [SCN-17]
-/// [HARD-327] [HARD-303] [HARD-15].
+/// An invalid vote after a valid one does not suppress the answer to the valid one, and is not
+/// logged [SCN-17] [HARD-327] [HARD-303] [HARD-15].
 #[test]
 fn the_last_accepted_vote_of_a_run_is_answered() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
@@ -166,7 +166,8 @@ fn a_second_value_under_one_ballot_is_dropped() {
     assert_eq!(replica.log.len(), 0);
 }
 
-/// Below the promise, the accepted vote may be a synthetic one. The deposed primary has done nothing wrong [XFER-16].
+/// Below the promise, the accepted vote may be a synthetic one. The deposed primary has done nothing
+/// wrong [XFER-16].
 #[test]
 fn another_value_below_the_promise_is_refused_without_a_report() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(4, 3));

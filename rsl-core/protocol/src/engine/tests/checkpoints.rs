@@ -71,8 +71,8 @@ fn a_secondary_saves_when_its_log_is_full() {
     assert_eq!(status.log_range.min_decree_in_log, Decree(7));
 }
 
-/// A new service writes at most two bytes of checkpoints for each byte of log, unless a checkpoint is due by time, replaces damaged
-/// files, or frees a tight disk. A ported one saves after each log file [V7-64].
+/// A new service writes at most two bytes of checkpoints for each byte of log, unless a checkpoint is due by
+/// time, replaces damaged files, or frees a tight disk. A ported one saves after each log file [V7-64].
 #[test]
 fn checkpoints_are_spaced_by_their_size() {
     let second_save = |spaces_checkpoints, disturb: fn(&mut TestReplica)| {
@@ -176,8 +176,8 @@ fn a_checkpoint_records_the_promise() {
     assert_eq!(save.promised, ballot(7, 3));
 }
 
-/// A primary asks the secondaries for a checkpoint and copies it in the background [SCN-43] [STOR-51] [XFER-30]
-/// [XFER-31] [XFER-9] [PROTO-176] [XFER-25].
+/// A primary asks the secondaries for a checkpoint and copies it in the
+/// background [SCN-43] [STOR-51] [XFER-30] [XFER-31] [XFER-9] [PROTO-176] [XFER-25].
 #[test]
 fn a_primary_copies_instead_of_saving() {
     let mut replica = TestReplica::primary(|settings| settings.max_log_len = 1000);
@@ -281,8 +281,8 @@ fn a_failed_background_copy_is_asked_for_again() {
     assert_eq!(replica.engine.status().copy_at, Some(Decree(6)));
 }
 
-/// While copies fail, the pauses grow, another source is preferred, and a primary with too many log files saves
-/// a checkpoint itself [HARD-390].
+/// While copies fail, the pauses grow, another source is preferred, and a primary with too many log files
+/// saves a checkpoint itself [HARD-390].
 #[test]
 fn a_primary_whose_copies_fail_pauses_and_saves_itself() {
     let mut replica = TestReplica::primary(|settings| settings.max_log_len = 1000);
@@ -329,8 +329,8 @@ fn a_primary_whose_copies_fail_pauses_and_saves_itself() {
     assert_eq!(saves(&replica).len(), 1);
 }
 
-/// If a request asks for a checkpoint, it holds the state after exactly that decree, on a primary too [SCN-44]
-/// [XFER-35] [PROTO-139] [XFER-31].
+/// If a request asks for a checkpoint, it holds the state after exactly that decree, on a primary
+/// too [SCN-44] [XFER-35] [PROTO-139] [XFER-31].
 #[test]
 fn a_requested_save_is_taken_at_its_decree() {
     let mut replica = TestReplica::primary(|_| {});
@@ -353,7 +353,8 @@ fn a_requested_save_is_taken_at_its_decree() {
     assert_eq!((save.at, save.next_vote.is_none()), (Decree(6), true));
 }
 
-/// A second save of the decree would come too late: the application has taken the first one for its answer [XFER-35].
+/// A second save of the decree would come too late: the application has taken the first one for its
+/// answer [XFER-35].
 #[test]
 fn a_save_that_crosses_a_request_answers_it() {
     let mut replica = small_logs(settings(1));
@@ -394,8 +395,9 @@ fn a_refused_save_waits_until_it_is_allowed() {
     assert_eq!(saves(&replica).len(), 1);
 }
 
-/// A decree asks for a checkpoint that is being saved anyway, and the next one is due as soon as that is done. The application must not
-/// wait for the next one, because it has to execute further decrees first [XFER-35].
+/// A decree asks for a checkpoint that is being saved anyway, and the next one is due as soon as that is
+/// done. The application must not wait for the next one, because it has to execute further decrees
+/// first [XFER-35].
 #[test]
 fn a_later_checkpoint_does_not_hold_the_application() {
     let mut replica = small_logs(settings(1));
@@ -551,8 +553,8 @@ fn a_checkpoint_ahead_leaves_the_logs_of_execution() {
     assert_eq!(replica.cleanups.last(), replica.new_logs.last());
 }
 
-/// Directly after a configuration change, the next vote of a checkpoint is the empty vote that is never logged,
-/// with its checksum [HARD-339] [HARD-44] [HARD-31].
+/// Directly after a configuration change, the next vote of a checkpoint is the empty vote that is never
+/// logged, with its checksum [HARD-339] [HARD-44] [HARD-31].
 #[test]
 fn a_placeholder_is_a_next_vote() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));

@@ -16,7 +16,8 @@ fn elected(count: u64) -> (Cluster, u64) {
     (cluster, primary)
 }
 
-/// A new set elects one primary. Every replica executes the requests once and in order [PROTO-116] [PROTO-128].
+/// A new set elects one primary. Every replica executes the requests once and in
+/// order [PROTO-116] [PROTO-128].
 #[test]
 fn a_fresh_set_elects_and_replicates() {
     for count in [1, 2, 3, 4, 5, 7] {
@@ -91,8 +92,8 @@ fn an_absent_member_catches_up() {
     cluster.check_agreement();
 }
 
-/// One primary with a higher protocol version raises the version of all members [SCN-48] [PROTO-41] [PROTO-42]
-/// [PROTO-43] [PROTO-44] [PROTO-70] [WIRE-109].
+/// One primary with a higher protocol version raises the version of all
+/// members [SCN-48] [PROTO-41] [PROTO-42] [PROTO-43] [PROTO-44] [PROTO-70] [WIRE-109].
 #[test]
 fn a_higher_version_spreads_from_the_primary() {
     let mut cluster = Cluster::new(3, |member, settings| {
@@ -126,8 +127,8 @@ fn a_relinquishing_primary_hands_over() {
     cluster.check_agreement();
 }
 
-/// With the switch, a primary that gives up leadership continues as a secondary. Its successor may need its vote, and may hand
-/// back at once [HARD-321].
+/// With the switch, a primary that gives up leadership continues as a secondary. Its successor may need its
+/// vote, and may hand back at once [HARD-321].
 #[test]
 fn a_relinquishing_primary_steps_down_in_place() {
     for (members, pipelining) in [(2, false), (3, false), (2, true), (3, true)] {
@@ -151,8 +152,8 @@ fn a_relinquishing_primary_steps_down_in_place() {
     }
 }
 
-/// An idle primary proposes an empty vote every heartbeat interval, and every peer accepts it, long before the
-/// smallest election delay is over [PROTO-110] [PROTO-112] [PROTO-178].
+/// An idle primary proposes an empty vote every heartbeat interval, and every peer accepts it, long before
+/// the smallest election delay is over [PROTO-110] [PROTO-112] [PROTO-178].
 #[test]
 fn an_idle_primary_beats() {
     let (mut cluster, primary) = elected(3);

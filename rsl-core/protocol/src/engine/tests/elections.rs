@@ -79,8 +79,8 @@ fn prepares_are_repeated_with_their_checksum() {
     assert!(again.iter().all(|sum| *sum == crate::wire::message_checksum(&bytes)));
 }
 
-/// Other messages to a peer delay the repetition of a Prepare, but not for the whole candidacy. Joins are sent
-/// every second (found by the simulator) [PROTO-95] [PROTO-150].
+/// Other messages to a peer delay the repetition of a Prepare, but not for the whole candidacy. Joins are
+/// sent every second (found by the simulator) [PROTO-95] [PROTO-150].
 #[test]
 fn joins_do_not_keep_a_prepare_from_being_repeated() {
     let mut replica = candidate();
@@ -137,8 +137,8 @@ fn an_owner_of_the_promise_does_not_wait() {
     }
 }
 
-/// The youngest answer determines the election timer. A negative age counts as 0, and a huge one as the age of
-/// the clock [PROTO-117] [XFER-8].
+/// The youngest answer determines the election timer. A negative age counts as 0, and a huge one as the age
+/// of the clock [PROTO-117] [XFER-8].
 #[test]
 fn the_first_deadline_follows_from_the_answers() {
     for (age, due_in) in [(0, 9_000..11_000), (-5, 9_000..11_000), (4_000, 5_000..7_000), (i64::MAX, 0..1)] {
@@ -239,7 +239,8 @@ fn promotion_is_attempted_once() {
     assert_eq!(replica.engine.role(), Role::Secondary, "the attempt is over");
 }
 
-/// A promise to another member postpones the replica's own election by the grace period [PROTO-119] [PROTO-69].
+/// A promise to another member postpones the replica's own election by the grace
+/// period [PROTO-119] [PROTO-69].
 #[test]
 fn a_new_leader_gets_a_grace_period() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -398,7 +399,8 @@ fn execution_holds_during_a_promotion() {
     assert_eq!(kinds, ["hold", "primary", "execute", "recovered"]);
 }
 
-/// A peer that gets other messages all the time gets the Prepare again, although a dead one is due more often [PROTO-95].
+/// A peer that gets other messages all the time gets the Prepare again, although a dead one is due more
+/// often [PROTO-95].
 #[test]
 fn a_dead_peer_does_not_keep_the_prepare_from_a_live_one() {
     let mut replica = candidate();

@@ -8,8 +8,8 @@ use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Link, Message, Vote, VoteContent};
 
-/// A replica that holds `held` learns `stream` from a member whose log begins at decree 1. Returns the votes that it
-/// logs, and whether each is empty.
+/// A replica that holds `held` learns `stream` from a member whose log begins at decree 1. Returns the votes
+/// that it logs, and whether each is empty.
 fn logged_votes(held: Position, stream: Vec<Vote>) -> Vec<(Position, bool)> {
     let mut replica = TestReplica::new(settings(1), recovered(&configuration(1..=3), held, held.ballot), 1);
     replica.receive(2, status_response(stream.last().unwrap().position(), held, 2, 1));

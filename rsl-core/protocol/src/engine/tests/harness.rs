@@ -81,8 +81,8 @@ pub(super) fn prepare(position: Position, member: u64) -> Message {
     Message::Prepare(Prepare { header: header(position, member), cookie: Bytes::new() })
 }
 
-/// The recovered state of a replica that has accepted a vote at `accepted` (with the value "held") and promised
-/// `promised`.
+/// The recovered state of a replica that has accepted a vote at `accepted` (with the value "held") and
+/// promised `promised`.
 pub(super) fn recovered(set: &Configuration, accepted: Position, promised: Ballot) -> Recovered {
     let decree = accepted.decree;
     let votes = (accepted.ballot != Ballot::EMPTY).then_some((Decree::ZERO, decree));

@@ -28,8 +28,8 @@ fn serve(replica: &mut TestReplica, decrees: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// The two other members are a majority, so requests do not wait for a slow disk here. Later votes are proposed
-/// too, and one sync makes them all durable [PROTO-27] O4.
+/// The two other members are a majority, so requests do not wait for a slow disk here. Later votes are
+/// proposed too, and one sync makes them all durable [PROTO-27] O4.
 #[test]
 fn the_majority_of_the_others_is_enough() {
     let mut replica = TestReplica::primary(|settings| settings.heartbeat_interval = Duration::from_secs(60));
@@ -53,8 +53,8 @@ fn the_last_vote_of_a_term_waits_for_the_own_log() {
     assert!(replica.stopped.is_some());
 }
 
-/// A checkpoint that is due finds the vote after its state durable, although the other members' majority never
-/// waits [XFER-34].
+/// A checkpoint that is due finds the vote after its state durable, although the other members' majority
+/// never waits [XFER-34].
 #[test]
 fn a_checkpoint_waits_for_the_own_log() {
     let mut replica = TestReplica::primary(|settings| settings.heartbeat_interval = Duration::from_secs(60));
@@ -108,8 +108,8 @@ fn every_term_has_the_whole_time() {
 }
 
 /// One answering member is a majority together with this replica, so the third one does not matter. A member
-/// that is too busy to vote also lets the primary remain one, though stalled. That happens if its application accepts no messages
-/// [PROTO-48] [PROTO-85].
+/// that is too busy to vote also lets the primary remain one, though stalled. That happens if its application
+/// accepts no messages [PROTO-48] [PROTO-85].
 #[test]
 fn one_silent_member_deposes_nobody() {
     let mut replica = TestReplica::primary(|_| {});
@@ -142,9 +142,9 @@ fn a_pause_deposes_nobody() {
     assert_eq!((replica.engine.role(), depositions(&replica)), (Role::Primary, vec![]));
 }
 
-/// The disk of the primary hangs. Requests continue with the majority of the others for an election delay. Then
-/// the primary steps down, so that a member with a working disk takes over. It starts no status round until its
-/// disk works, and then continues by itself [HARD-323].
+/// The disk of the primary hangs. Requests continue with the majority of the others for an election delay.
+/// Then the primary steps down, so that a member with a working disk takes over. It starts no status round
+/// until its disk works, and then continues by itself [HARD-323].
 #[test]
 fn a_primary_whose_disk_hangs_steps_down() {
     let mut replica = TestReplica::primary(|_| {});
@@ -179,9 +179,9 @@ fn a_slow_disk_deposes_nobody() {
     assert_eq!((replica.engine.role(), &replica.reports[..]), (Role::Primary, &[][..]));
 }
 
-/// The disk of a secondary hangs. The secondary accepts votes in memory up to the limit of the vote cache, and
-/// keeps later ones in the cache. It does not stand for election, and answers status queries. When the disk
-/// works, it handles all of them.
+/// The disk of a secondary hangs. The secondary accepts votes in memory up to the limit of the vote cache,
+/// and keeps later ones in the cache. It does not stand for election, and answers status queries. When the
+/// disk works, it handles all of them.
 #[test]
 fn a_secondary_whose_disk_hangs_disturbs_nobody() {
     let mut replica = TestReplica::secondary_with(

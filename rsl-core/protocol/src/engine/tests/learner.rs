@@ -225,7 +225,8 @@ fn a_hole_before_the_live_votes_is_noticed() {
     assert_eq!(replica.engine.status().accepted, at(7, 2, 2));
 }
 
-/// A full cache is emptied. The newest vote remains, so the transfer has to reach that one [SCN-20] [PROTO-50] [WIRE-101].
+/// A full cache is emptied. The newest vote remains, so the transfer has to reach that
+/// one [SCN-20] [PROTO-50] [WIRE-101].
 #[test]
 fn the_cache_is_bounded() {
     static LONG: [u8; 1000] = [b'x'; 1000];
@@ -249,8 +250,8 @@ fn the_cache_is_bounded() {
     }
 }
 
-/// If a learned vote has a lower ballot than the log, a copy under the log's ballot is logged before it. It is
-/// never acknowledged [SCN-21] [XFER-16] [STOR-16] [HARD-377] [WIRE-108] [PROTO-18].
+/// If a learned vote has a lower ballot than the log, a copy under the log's ballot is logged before it. It
+/// is never acknowledged [SCN-21] [XFER-16] [STOR-16] [HARD-377] [WIRE-108] [PROTO-18].
 #[test]
 fn a_jump_in_the_ballots_is_bridged() {
     let held = at(5, 2, 2);
@@ -449,8 +450,8 @@ fn a_contradicting_record_is_reported() {
     }
 }
 
-/// The source has bridged a jump in the ballots with a vote that differs from the one proposed under that ballot. The vote
-/// that replaces both is learned [XFER-16].
+/// The source has bridged a jump in the ballots with a vote that differs from the one proposed under that
+/// ballot. The vote that replaces both is learned [XFER-16].
 #[test]
 fn a_synthetic_vote_of_the_source_does_not_end_learning() {
     let records = [at(5, 2, 2), at(5, 3, 2), at(6, 3, 2)].map(|position| record(position, "other"));
@@ -458,8 +459,8 @@ fn a_synthetic_vote_of_the_source_does_not_end_learning() {
     assert_eq!((&replica.log[..], &replica.reports[..]), (&records[1..], &[][..]));
 }
 
-/// Since its start, this replica has learned only a re-proposal. That sets no election timer, but the replica must not
-/// wait for ever.
+/// Since its start, this replica has learned only a re-proposal. That sets no election timer, but the replica
+/// must not wait for ever.
 #[test]
 fn a_secondary_that_accepts_no_vote_starts_another_round() {
     let held = at(5, 2, 2);
@@ -476,8 +477,8 @@ fn a_secondary_that_accepts_no_vote_starts_another_round() {
     assert_eq!(replica.engine.role(), Role::Initializing);
 }
 
-/// The replica has helped to choose decree 5, and the other member serves only what follows its checkpoint of that decree. A copy of
-/// that checkpoint would leave the other member with the only usable state on disk.
+/// The replica has helped to choose decree 5, and the other member serves only what follows its checkpoint of
+/// that decree. A copy of that checkpoint would leave the other member with the only usable state on disk.
 #[test]
 fn a_state_on_disk_continues_its_log_before_it_copies_a_checkpoint() {
     let held = at(5, 2, 2);

@@ -9,7 +9,8 @@ use crate::wire::{BatchId, Forward, Header, Message, Named};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The primary takes a batch from each run of a member in a crash loop, none twice, and its application is told nothing [V7-37].
+/// The primary takes a batch from each run of a member in a crash loop, none twice, and its application is
+/// told nothing [V7-37].
 #[test]
 fn a_member_forwards_however_often_it_restarts() {
     let mut cluster = Cluster::new(3, |_, settings| {
@@ -67,7 +68,8 @@ fn two_members_confirm_a_defunct_configuration_after_any_number_of_reports() {
     assert_eq!(outside.engine.status().defunct, 300);
 }
 
-/// Replicas that have run at a member's address under other ids cannot drown the objections of the members [HARD-391].
+/// Replicas that have run at a member's address under other ids cannot drown the objections of the
+/// members [HARD-391].
 #[test]
 fn the_objections_of_members_count_after_those_of_many_others() {
     let mut primary = TestReplica::primary(|_| ());

@@ -38,7 +38,8 @@ fn learn(replica: &mut TestReplica, source: &[&Vote]) -> Vec<Position> {
     logged
 }
 
-/// A crash after any learned record must not bring back a lower ballot than one that the replica has acknowledged.
+/// A crash after any learned record must not bring back a lower ballot than one that the replica has
+/// acknowledged.
 #[test]
 fn an_acknowledged_vote_is_not_replaced_on_the_way() {
     let [six, own_six] = [3, 4].map(|number| linked(at(6, number, 2), &five(), 5));
@@ -53,7 +54,8 @@ fn an_acknowledged_vote_is_not_replaced_on_the_way() {
     }
 }
 
-/// No record says that decree 6 has passed, so a replay would refuse a lower ballot after its re-proposal [V7-21].
+/// No record says that decree 6 has passed, so a replay would refuse a lower ballot after its
+/// re-proposal [V7-21].
 #[test]
 fn a_lower_ballot_follows_only_the_vote_that_it_names() {
     let [six, own_six] = [3, 4].map(|number| linked(at(6, number, 2), &five(), 5));
@@ -72,7 +74,8 @@ fn the_first_linked_vote_may_name_a_missing_reproposal() {
     assert_eq!(learn(&mut secondary(&[]), &[&five(), &six]), [six.position()]);
 }
 
-/// A member that holds the re-proposal promises nothing to one without it, and may not want to lead itself [V7-16].
+/// A member that holds the re-proposal promises nothing to one without it, and may not want to lead
+/// itself [V7-16].
 #[test]
 fn the_reproposal_of_a_passed_decree_is_learned() {
     let [six, again] = [3, 4].map(|number| linked(at(6, number, 2), &five(), 5));

@@ -25,7 +25,8 @@ fn logged(replica: &mut TestReplica) -> Vec<String> {
         .collect()
 }
 
-/// A secondary logs every new vote that may follow the last one, and every Prepare above its promise [STOR-16].
+/// A secondary logs every new vote that may follow the last one, and every Prepare above its
+/// promise [STOR-16].
 #[test]
 fn a_secondary_logs_what_is_new() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -93,8 +94,8 @@ fn promises_below_an_installed_checkpoint() {
     assert_eq!(replica.engine.status().promised, ballot(5, 3));
 }
 
-/// A primary logs each vote that it proposes once. A secondary logs the exact bytes that it received [STOR-16]
-/// [STOR-14].
+/// A primary logs each vote that it proposes once. A secondary logs the exact bytes that it
+/// received [STOR-16] [STOR-14].
 #[test]
 fn votes_are_logged_as_they_are_sent() {
     let mut replica = TestReplica::primary(|_| {});
@@ -151,8 +152,8 @@ fn log_lengths_are_drawn_anew() {
     assert_eq!(replica.new_logs, [Decree(6)]);
 }
 
-/// A crash while the log changed files has left an empty `6.log`. The vote for decree 5 goes into that file and
-/// fills it. Decree 6 does not start a second file of that name, but decree 7 starts one. Found by the
+/// A crash while the log changed files has left an empty `6.log`. The vote for decree 5 goes into that file
+/// and fills it. Decree 6 does not start a second file of that name, but decree 7 starts one. Found by the
 /// simulator (seeds 4422, 7692): the log writer refused, also after every restart [STOR-23] [HARD-371].
 #[test]
 fn a_log_file_is_started_once() {
@@ -169,8 +170,8 @@ fn a_log_file_is_started_once() {
     assert_eq!(replica.new_logs, [Decree(7)]);
 }
 
-/// After a vote of configuration c, the number c - 1 is recorded as defunct when that vote is durable. A lower
-/// number is never recorded [STOR-8].
+/// After a vote of configuration c, the number c - 1 is recorded as defunct when that vote is durable. A
+/// lower number is never recorded [STOR-8].
 #[test]
 fn defunct_numbers_are_noted_when_they_grow() {
     let set = crate::types::Configuration { number: 3, ..configuration(1..=3) };

@@ -285,7 +285,8 @@ fn defunct_reports_are_believed_with_care() {
     replica.receive(2, report(1));
     assert_eq!(rounds(&mut replica), 0, "at most one round a second");
 
-    // An inactive replica records the next number at once, and a higher one after two members have reported it.
+    // An inactive replica records the next number at once, and a higher one after two members have reported
+    // it.
     let set = configuration([2, 3, 4]);
     let disk = recovered(&set, at(5, 3, 2), ballot(3, 2));
     let mut outside = TestReplica::new(settings(1), disk, 1);
@@ -396,8 +397,8 @@ fn strangers_do_not_bootstrap() {
     assert_eq!(replica.engine.role(), Role::Initializing);
 }
 
-/// A replica that a change has removed continues to invite the new members after a restart: nobody else may know of them
-/// [PROTO-150] [PROTO-154].
+/// A replica that a change has removed continues to invite the new members after a restart: nobody else may
+/// know of them [PROTO-150] [PROTO-154].
 #[test]
 fn a_removed_member_invites_after_a_restart() {
     let old = configuration([1, 2]);
@@ -410,8 +411,8 @@ fn a_removed_member_invites_after_a_restart() {
     assert!(replica.sent_messages().iter().any(|sent| sent.starts_with("all: Join")));
 }
 
-/// Member 2 is down, and member 3 has missed the invitations. No vote or Prepare will make it ask for one, so this replica
-/// invites it, but only when nothing else has helped [HARD-396].
+/// Member 2 is down, and member 3 has missed the invitations. No vote or Prepare will make it ask for one, so
+/// this replica invites it, but only when nothing else has helped [HARD-396].
 #[test]
 fn a_member_that_is_needed_for_a_majority_is_invited_again() {
     let set = Configuration { number: 2, ..configuration(1..=3) };

@@ -189,7 +189,8 @@ fn a_promotion_ends_the_lease() {
     cluster.run_until(DELAY, |cluster| cluster.primary_among(&[second]).is_some());
 }
 
-/// Another caller's request has the same bytes. The first primary may have proposed it for this caller, for all that is known here.
+/// Another caller's request has the same bytes. The first primary may have proposed it for this caller, for
+/// all that is known here.
 #[test]
 fn a_forwarded_request_goes_to_the_next_primary_unless_its_bytes_have_passed() {
     let (mut cluster, primary) = fast(None);
@@ -219,7 +220,8 @@ fn callers_with_the_same_bytes_get_one_execution_each() {
     assert!(cluster.replicas.iter().all(|(member, replica)| replica.ended() == [(*member, None)]));
 }
 
-/// The primary confirms a long batch before it gives it a place. Meanwhile the same bytes of another caller pass [V7-37].
+/// The primary confirms a long batch before it gives it a place. Meanwhile the same bytes of another caller
+/// pass [V7-37].
 #[test]
 fn long_requests_with_the_same_bytes_get_their_answers() {
     let (mut cluster, primary) = fast(None);

@@ -1,4 +1,5 @@
-//! Non-voting members, checked changes, handovers, readiness, long messages, and logs that are kept for a member.
+//! Non-voting members, checked changes, handovers, readiness, long messages, and logs that are kept for a
+//! member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +83,8 @@ fn only_a_sole_voter_logs_a_vote_before_it_sends_it() {
     }
 }
 
-/// The member that was ahead falls silent after the fetch, or has stopped for a difference and delivers nothing [V7-46].
+/// The member that was ahead falls silent after the fetch, or has stopped for a difference and delivers
+/// nothing [V7-46].
 #[test]
 fn a_sole_voter_waits_only_for_entries_that_it_lacks_and_may_fetch() {
     let mut set = MemberSet::clone(&members(1..=2));
@@ -102,8 +104,8 @@ fn a_sole_voter_waits_only_for_entries_that_it_lacks_and_may_fetch() {
     }
 }
 
-/// The voter's directory is from before a change of the members. The first decree of the next configuration alone does not show that,
-/// because the voter may have crashed before it logged its decision [V7-46].
+/// The voter's directory is from before a change of the members. The first decree of the next configuration
+/// alone does not show that, because the voter may have crashed before it logged its decision [V7-46].
 #[test]
 fn a_sole_voter_waits_for_the_entries_of_a_later_configuration() {
     let mut set = MemberSet::clone(&members(1..=2));

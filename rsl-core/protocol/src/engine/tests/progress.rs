@@ -1,4 +1,5 @@
-//! Signs of life are not progress: primaries that stall, members that a promise shuts out, and connections that end.
+//! Signs of life are not progress: primaries that stall, members that a promise shuts out, and connections
+//! that end.
 
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ fn kinds_to(replica: &mut TestReplica, to: u64) -> Vec<Kind> {
         .collect()
 }
 
-/// The primary reaches one sound member, and one whose disk hangs. They answer it, and the sound one hears its heartbeats [V7-40].
+/// The primary reaches one sound member, and one whose disk hangs. They answer it, and the sound one hears
+/// its heartbeats [V7-40].
 #[test]
 fn a_primary_that_gets_nothing_chosen_makes_way() {
     for is_pipelining in [false, true] {
@@ -76,7 +78,8 @@ fn slow_disks_at_all_secondaries_depose_nobody() {
     assert_eq!(cluster.replicas[&primary].ended(), [(1, None), (2, None), (3, None)]);
 }
 
-/// It is ahead, and its timer is due first. It waits much longer while nobody can fetch its vote [V7-40] [V7-57].
+/// It is ahead, and its timer is due first. It waits much longer while nobody can fetch its
+/// vote [V7-40] [V7-57].
 #[test]
 fn a_primary_that_has_failed_lets_the_others_go_first() {
     let (fetched, undelivered) =
@@ -256,7 +259,8 @@ fn a_primary_outbids_the_promise_of_a_failed_candidate() {
     }
 }
 
-/// Whatever a member claims, each term serves for a while, and a last request is not held for ever [V7-42] [HARD-391].
+/// Whatever a member claims, each term serves for a while, and a last request is not held for
+/// ever [V7-42] [HARD-391].
 #[test]
 fn a_member_that_always_refuses_stops_no_writes() {
     let (mut cluster, primary, others) = new_service(3, true);

@@ -234,8 +234,8 @@ fn a_request_in_the_turn_of_the_demotion_is_aborted_first() {
     assert!(!later.iter().any(|apply| matches!(apply, Apply::Abort { .. })), "{later:?}");
 }
 
-/// A request was aborted, but its value is chosen later. It is executed without its token, whoever proposes it
-/// [SCN-14] [SCN-15] [HARD-331] [HARD-557].
+/// A request was aborted, but its value is chosen later. It is executed without its token, whoever proposes
+/// it [SCN-14] [SCN-15] [HARD-331] [HARD-557].
 #[test]
 fn an_aborted_request_may_be_executed_without_token() {
     // The same replica is elected again.
@@ -353,8 +353,8 @@ fn wait_answered(replica: &mut TestReplica, seconds: u64) {
     }
 }
 
-/// After 480 s without a majority for a vote, the primary steps down, even if the other members answer queries.
-/// The replica continues [PROTO-109] [HARD-323] [HARD-567].
+/// After 480 s without a majority for a vote, the primary steps down, even if the other members answer
+/// queries. The replica continues [PROTO-109] [HARD-323] [HARD-567].
 #[test]
 fn a_primary_without_majority_steps_down() {
     let mut replica = TestReplica::primary(|_| {});
@@ -444,7 +444,8 @@ fn relinquishing_needs_version_5_and_a_successor() {
     assert_eq!(old.reports, []);
 }
 
-/// Vote answers carry the application's number, and the primary remembers it [PROTO-185] [PROTO-187] [WIRE-78].
+/// Vote answers carry the application's number, and the primary remembers
+/// it [PROTO-185] [PROTO-187] [WIRE-78].
 #[test]
 fn payloads_travel_with_vote_answers() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));

@@ -46,7 +46,8 @@ fn a_read_needs_the_newest_vote_of_a_majority() {
     assert_eq!(replica.output.reads.take(), Some((ReadToken(1), Decree(6))));
 }
 
-/// Late answers to an earlier question, and answers of members that may have lost their history, do not count.
+/// Late answers to an earlier question, and answers of members that may have lost their history, do not
+/// count.
 #[test]
 fn only_answers_to_the_question_count() {
     let mut replica = TestReplica::secondary(at(5, 4, 2), at(5, 4, 2).ballot);
@@ -147,7 +148,8 @@ fn the_primary_says_what_is_chosen() {
     assert_eq!(chosen(at(4, 4, 2), 2).0, Decree(4), "an earlier decree");
 }
 
-/// A deposed primary passes another value for its decree in the turn in which it answers. The answer is from before that [V7-29].
+/// A deposed primary passes another value for its decree in the turn in which it answers. The answer is from
+/// before that [V7-29].
 #[test]
 fn an_answer_describes_one_moment() {
     let question =

@@ -75,8 +75,8 @@ fn a_first_start_needs_a_majority() {
     }
 }
 
-/// A and B hold the last requests. B loses its disk while A is disconnected. B and C then serve nothing. When A
-/// is back, every member has every request [HARD-395].
+/// A and B hold the last requests. B loses its disk while A is disconnected. B and C then serve nothing. When
+/// A is back, every member has every request [HARD-395].
 #[test]
 fn what_was_acknowledged_survives_an_emptied_member() {
     let mut cluster = Cluster::new(3, |_, _| {});
@@ -109,8 +109,8 @@ fn what_was_acknowledged_survives_an_emptied_member() {
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
 }
 
-/// The member marks its directory before it writes what it learns. In the end it promises what the others have promised, and
-/// votes when that is durable [HARD-395].
+/// The member marks its directory before it writes what it learns. In the end it promises what the others
+/// have promised, and votes when that is durable [HARD-395].
 #[test]
 fn a_returning_member_remembers_that_it_returns() {
     let (set, held) = (configuration(1..=3), at(3, 2, 2));
@@ -174,8 +174,8 @@ fn answers_to_other_questions_do_not_count() {
     assert_eq!(member.engine.waits_for(), None);
 }
 
-/// A directory that has reached a configuration without being a member of it has nobody to ask, and no right to vote later
-/// [HARD-395].
+/// A directory that has reached a configuration without being a member of it has nobody to ask, and no right
+/// to vote later [HARD-395].
 #[test]
 fn a_directory_outside_the_configuration_decides_nothing() {
     let mut member = marked(&configuration(2..=4), at(3, 2, 2));
@@ -209,7 +209,8 @@ fn answers_do_not_count_beyond_a_change() {
     assert_eq!(member.engine.waits_for(), Some(Wait::Change));
 }
 
-/// Members that have lost something themselves prove nothing, unless a damaged log holds its newest vote again [HARD-395].
+/// Members that have lost something themselves prove nothing, unless a damaged log holds its newest vote
+/// again [HARD-395].
 #[test]
 fn every_majority_needs_a_sound_member() {
     let (set, held) = (configuration(1..=3), at(3, 2, 2));
@@ -239,7 +240,8 @@ fn every_majority_needs_a_sound_member() {
     }
 }
 
-/// A directory that knows which entry it lacks asks the others after a vouch, like any other directory [HARD-374] [HARD-395].
+/// A directory that knows which entry it lacks asks the others after a vouch, like any other
+/// directory [HARD-374] [HARD-395].
 #[test]
 fn a_vouched_replica_with_a_gap_waits_for_a_running_member() {
     let (set, held) = (configuration(1..=3), at(5, 2, 2));
@@ -258,7 +260,8 @@ fn a_vouched_replica_with_a_gap_waits_for_a_running_member() {
     assert_eq!(member.engine.waits_for(), None, "member 2 has fallen silent");
 }
 
-/// A vouch gives up only what no running member has, even if the members have changed and no transfer succeeds [HARD-395].
+/// A vouch gives up only what no running member has, even if the members have changed and no transfer
+/// succeeds [HARD-395].
 #[test]
 fn a_vouched_replica_waits_for_a_running_member_of_a_later_configuration() {
     let mut member = replica(1, empty(&configuration(1..=3)));
@@ -274,7 +277,8 @@ fn a_vouched_replica_waits_for_a_running_member_of_a_later_configuration() {
     assert_eq!(member.engine.waits_for(), None, "member 2 has fallen silent");
 }
 
-/// The member with the data may be missing in the replica's list, and sends only queries for three election delays [HARD-395].
+/// The member with the data may be missing in the replica's list, and sends only queries for three election
+/// delays [HARD-395].
 #[test]
 fn a_vouched_replica_leaves_time_for_an_invitation() {
     // The first query on a connection always names configuration 1.
@@ -309,7 +313,8 @@ fn sound_members_answer_again_after_another_loss() {
     assert_eq!(member.engine.waits_for(), None);
 }
 
-/// The answer to an inquiry names the vote that the primary is still writing, and waits for it [PROTO-48] [V7-29].
+/// The answer to an inquiry names the vote that the primary is still writing, and waits for
+/// it [PROTO-48] [V7-29].
 #[test]
 fn an_inquiry_hears_of_votes_in_flight() {
     let mut primary = TestReplica::primary(|_| {});
@@ -346,7 +351,8 @@ fn a_founder_notices_a_call_after_many_others() {
     assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet));
 }
 
-/// Founders that have heard of a later configuration found nothing, also after a restart and a long silence [HARD-395].
+/// Founders that have heard of a later configuration found nothing, also after a restart and a long
+/// silence [HARD-395].
 #[test]
 fn a_later_configuration_is_not_forgotten() {
     let later = Message::StatusQuery(crate::wire::Header { configuration: 3, ..header(at(9, 4, 5), 5) });
@@ -406,7 +412,8 @@ fn a_sole_member_waits_for_what_it_has_held() {
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
 }
 
-/// An old directory has learned of the change that left it alone. What it has served after that is nowhere else [HARD-395].
+/// An old directory has learned of the change that left it alone. What it has served after that is nowhere
+/// else [HARD-395].
 #[test]
 fn an_old_directory_that_becomes_the_sole_voter_waits() {
     let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
@@ -415,7 +422,8 @@ fn an_old_directory_that_becomes_the_sole_voter_waits() {
     assert_eq!(member.engine.waits_for(), Some(Wait::SoundMembers { lost: Vec::new() }));
 }
 
-/// A checkpoint without logs begins a set, unless the directory is known to have had logs after it [HARD-395] [HARD-398].
+/// A checkpoint without logs begins a set, unless the directory is known to have had logs after
+/// it [HARD-395] [HARD-398].
 #[test]
 fn a_used_directory_does_not_begin_again() {
     for (configuration_noted, begins) in [(0, true), (1, false)] {
@@ -431,7 +439,8 @@ fn a_used_directory_does_not_begin_again() {
     }
 }
 
-/// All logs are empty. One sign of an earlier history keeps the members from serving an empty state in its place [HARD-395].
+/// All logs are empty. One sign of an earlier history keeps the members from serving an empty state in its
+/// place [HARD-395].
 #[test]
 fn a_set_that_has_lost_all_logs_does_not_begin_again() {
     let wait = |voted_in, has_history, founding| {
@@ -449,8 +458,8 @@ fn a_set_that_has_lost_all_logs_does_not_begin_again() {
     assert_eq!(wait(0, false, Founding::Over), refusal, "an announcement shows a history");
 }
 
-/// The primary names the run that it knew before it proposed the change. That directory needs no answers, also after a restart
-/// [HARD-395] [V7-29].
+/// The primary names the run that it knew before it proposed the change. That directory needs no answers,
+/// also after a restart [HARD-395] [V7-29].
 #[test]
 fn a_known_directory_votes_at_once() {
     for is_early in [true, false] {

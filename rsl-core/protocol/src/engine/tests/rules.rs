@@ -1,5 +1,5 @@
-//! Rules that concern several files: the order of a turn, invariants of answers, unusual orders of arrival, and
-//! the status for readers.
+//! Rules that concern several files: the order of a turn, invariants of answers, unusual orders of arrival,
+//! and the status for readers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,8 +27,8 @@ fn a_round_is_repeated_until_it_is_answered() {
     assert_eq!(replica.sent_messages().len(), 3);
 }
 
-/// Within a turn, votes are handled before other messages, in whatever order they arrived [PROTO-53] [PROTO-54]
-/// [WIRE-99].
+/// Within a turn, votes are handled before other messages, in whatever order they
+/// arrived [PROTO-53] [PROTO-54] [WIRE-99].
 #[test]
 fn votes_go_before_other_messages() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -155,9 +155,9 @@ fn an_answered_relinquish_vote_forces_an_election() {
     }
 }
 
-/// A candidate accepts a vote with an older ballot that gives up leadership. It then holds another decree than
-/// its Prepare named. Late promises do not elect it, and it stands for election again. Found by the simulator
-/// (seed 8685) [PROTO-96] [PROTO-84].
+/// A candidate accepts a vote with an older ballot that gives up leadership. It then holds another decree
+/// than its Prepare named. Late promises do not elect it, and it stands for election again. Found by the
+/// simulator (seed 8685) [PROTO-96] [PROTO-84].
 #[test]
 fn a_relinquish_vote_ends_a_candidacy() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -173,7 +173,8 @@ fn a_relinquish_vote_ends_a_candidacy() {
     assert_eq!((replica.engine.role(), replica.engine.status().promised), (Role::Preparing, ballot(4, 1)));
 }
 
-/// The Prepare and every vote carry the cookie from CanBecomePrimary, from version 2 on [PROTO-124] [PROTO-46].
+/// The Prepare and every vote carry the cookie from CanBecomePrimary, from version 2
+/// on [PROTO-124] [PROTO-46].
 #[test]
 fn the_primary_cookie_travels_with_the_office() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -368,8 +369,8 @@ fn an_invitation_names_log_and_checkpoint() {
     );
 }
 
-/// An old primary gets an invitation. It steps down before it learns, but only when it no longer has a majority
-/// [HARD-333] [PROTO-152] [HARD-391].
+/// An old primary gets an invitation. It steps down before it learns, but only when it no longer has a
+/// majority [HARD-333] [PROTO-152] [HARD-391].
 #[test]
 fn an_invited_primary_steps_down_first() {
     let mut replica = TestReplica::primary(|_| {});
@@ -391,8 +392,8 @@ fn an_invited_primary_steps_down_first() {
     assert_eq!(replica.sent_messages(), Vec::<String>::new(), "no vote of the old ballot any more");
 }
 
-/// Learning leads through a configuration with this replica as its sole member. No election takes place during
-/// the transfer [HARD-341] [HARD-340].
+/// Learning leads through a configuration with this replica as its sole member. No election takes place
+/// during the transfer [HARD-341] [HARD-340].
 #[test]
 fn no_election_in_the_middle_of_a_stream() {
     let held = at(5, 2, 2);
@@ -494,8 +495,8 @@ fn an_end_during_a_promotion_releases_execution() {
     assert_eq!(replica.ended(), []);
 }
 
-/// A network that duplicates and reorders messages does not change the result [PROTO-34] [PROTO-12] [PROTO-11]
-/// [PROTO-13].
+/// A network that duplicates and reorders messages does not change the
+/// result [PROTO-34] [PROTO-12] [PROTO-11] [PROTO-13].
 #[test]
 fn duplicates_and_reordering_are_harmless() {
     for seed in 0..20 {

@@ -24,8 +24,8 @@ fn linked(position: Position, before: &Vote, chosen: u64) -> Vote {
     Vote::with_link(header, &VoteContent::default(), Some(Link::to(before))).unwrap()
 }
 
-/// The first vote of the new kind is chosen alone. After it, votes do not wait for each other, and one answer counts for all
-/// before it [V7-4] [V7-6] [V7-13] [V7-14].
+/// The first vote of the new kind is chosen alone. After it, votes do not wait for each other, and one answer
+/// counts for all before it [V7-4] [V7-6] [V7-13] [V7-14].
 #[test]
 fn votes_do_not_wait_for_each_other() {
     let mut replica = TestReplica::primary(|_| {});
@@ -50,7 +50,8 @@ fn votes_do_not_wait_for_each_other() {
     assert_eq!(replica.sent_messages(), ["all: Vote 10@4.1"]);
 }
 
-/// A member that has promised a higher ballot accepts none of the votes in flight, so it never reaches the newest [PROTO-92].
+/// A member that has promised a higher ballot accepts none of the votes in flight, so it never reaches the
+/// newest [PROTO-92].
 #[test]
 fn a_refusal_of_any_vote_in_flight_counts() {
     let mut replica = TestReplica::primary(|_| {});
@@ -92,7 +93,8 @@ fn the_window_is_limited() {
     assert_eq!(replica.ended().last(), Some(&(5, Some(AbortReason::ShuttingDown))));
 }
 
-/// A secondary accepts a vote after the one that it is linked to, and passes what the vote names [V7-12] [V7-15].
+/// A secondary accepts a vote after the one that it is linked to, and passes what the vote
+/// names [V7-12] [V7-15].
 #[test]
 fn a_secondary_takes_linked_votes_in_order() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
@@ -147,7 +149,8 @@ fn an_earlier_vote_that_was_proposed_again_is_not_ahead() {
     assert_eq!([5, 6, 7].map(|decree| replica.is_ahead(&newest(decree))), [false, true, true]);
 }
 
-/// A candidate names the ballot of its newest vote. If that is older than this member's, more votes do not help it [V7-16].
+/// A candidate names the ballot of its newest vote. If that is older than this member's, more votes do not
+/// help it [V7-16].
 #[test]
 fn an_older_log_gets_no_promise() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
@@ -180,8 +183,8 @@ fn elected(count: u64) -> (Cluster, u64) {
     (cluster, primary)
 }
 
-/// A primary is cut off with votes in flight that one other member has. The others elect a new one; what the clients were
-/// answered is there, and all end with the same history [V7-17] [V7-18].
+/// A primary is cut off with votes in flight that one other member has. The others elect a new one; what the
+/// clients were answered is there, and all end with the same history [V7-17] [V7-18].
 #[test]
 fn votes_in_flight_outlive_their_primary_or_are_replaced() {
     for count in [3, 5] {
@@ -211,7 +214,8 @@ fn votes_in_flight_outlive_their_primary_or_are_replaced() {
     }
 }
 
-/// A read at a secondary returns although the newest vote is not known to have passed there: the next one tells.
+/// A read at a secondary returns although the newest vote is not known to have passed there: the next one
+/// tells.
 #[test]
 fn reads_see_what_was_answered() {
     let (mut cluster, primary) = elected(3);
@@ -266,7 +270,8 @@ fn a_checkpoint_has_the_next_vote() {
     assert_eq!(saved, Some((Decree(5), Some(Decree(6)))));
 }
 
-/// A source whose log continues with votes older than this replica's newest one cannot fill its memory [V7-18].
+/// A source whose log continues with votes older than this replica's newest one cannot fill its
+/// memory [V7-18].
 #[test]
 fn old_votes_of_a_source_are_limited() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
@@ -288,8 +293,9 @@ fn old_votes_of_a_source_are_limited() {
     }
 }
 
-/// A member that has passed decree 6 takes decree 7 of the next primary, even if it has missed the re-proposal of 6. It may be
-/// the only source of a learner. Up to its checkpoint, the same log could hold a vote that was never chosen [V7-12] [V7-18].
+/// A member that has passed decree 6 takes decree 7 of the next primary, even if it has missed the
+/// re-proposal of 6. It may be the only source of a learner. Up to its checkpoint, the same log could hold a
+/// vote that was never chosen [V7-12] [V7-18].
 #[test]
 fn a_source_may_lack_the_reproposal_that_its_votes_are_linked_to() {
     let first = vote(at(5, 3, 2), 9, "held");
@@ -344,8 +350,8 @@ fn a_secondary_keeps_all_votes_of_a_turn() {
     assert_eq!(replica.sent_messages(), ["2: VoteAccepted 15@3.2"]);
 }
 
-/// The log of a later primary is newer although it is shorter. That primary may need this replica for its majority, so the
-/// replica cannot wait until the other log has grown [V7-16] [V7-18].
+/// The log of a later primary is newer although it is shorter. That primary may need this replica for its
+/// majority, so the replica cannot wait until the other log has grown [V7-16] [V7-18].
 #[test]
 fn a_longer_log_learns_from_a_newer_one() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
@@ -381,7 +387,8 @@ fn a_vote_that_replaces_others_is_written_twice() {
     }
 }
 
-/// Votes in flight may be those of a deposed primary, so they do not disprove the end of a configuration [HARD-391].
+/// Votes in flight may be those of a deposed primary, so they do not disprove the end of a
+/// configuration [HARD-391].
 #[test]
 fn only_passed_votes_contradict_an_invitation() {
     for (decided, follows) in [(4, false), (6, true)] {

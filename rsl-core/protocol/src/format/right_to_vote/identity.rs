@@ -1,5 +1,5 @@
-//! The identity file. It identifies a data directory and its history, and stores what the member knows about the other members'
-//! directories. Legacy directories do not have this file.
+//! The identity file. It identifies a data directory and its history, and stores what the member knows about
+//! the other members' directories. Legacy directories do not have this file.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,8 +12,9 @@ use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The versions of the file layout. Layout 1 holds only an [`Identity`], and layout 2 holds a [`DirectoryRecord`]. Layout 3 adds a
-/// [`Past`], and layout 4 adds further fields. Later layouts may add fields before the checksum.
+/// The versions of the file layout. Layout 1 holds only an [`Identity`], and layout 2 holds a
+/// [`DirectoryRecord`]. Layout 3 adds a [`Past`], and layout 4 adds further fields. Later layouts may add
+/// fields before the checksum.
 const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
 const PAST: u16 = 3;
@@ -28,7 +29,8 @@ pub(super) const MAX_SIZE: usize = 4096;
 const MAX_FORKS: usize = 16;
 pub(super) const MAX_MEMBERS: usize = 32;
 
-/// The set, member and addresses that a directory belongs to: the part of the file that every release reads [V7-25].
+/// The set, member and addresses that a directory belongs to: the part of the file that every release
+/// reads [V7-25].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
@@ -38,7 +40,8 @@ pub struct Identity {
     pub member: MemberId,
     /// What the member knows about the identity of its set.
     pub claim: SetClaim,
-    /// When the members agreed on the set's identity, in seconds since 1970. It is 0 if they have not agreed yet.
+    /// When the members agreed on the set's identity, in seconds since 1970. It is 0 if they have not agreed
+    /// yet.
     pub settled_at: u64,
     /// The address that this member was last started with.
     pub ip: Ipv4Addr,
@@ -137,8 +140,8 @@ pub struct MemberRecord {
     pub generation: u64,
     /// A committed decree that the member is known to have stored during `generation`.
     pub held: Decree,
-    /// The random id of the process that reported `held`. If this same process reports that it started with a shorter log, no data was
-    /// lost, because it received the decree after it started.
+    /// The random id of the process that reported `held`. If this same process reports that it started with a
+    /// shorter log, no data was lost, because it received the decree after it started.
     pub incarnation: u64,
 }
 
@@ -154,7 +157,8 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// A phrase that describes the difference, for a sentence of the form "the member has ... than the others".
+    /// A phrase that describes the difference, for a sentence of the form "the member has ... than the
+    /// others".
     #[must_use]
     pub const fn difference(self) -> &'static str {
         match self {
@@ -182,12 +186,13 @@ pub struct DirectoryRecord {
     pub identity: Identity,
     /// The points at which the directory's history forked from earlier histories, oldest first.
     pub forks: Vec<Fork>,
-    /// A counter that rises whenever the member regains its right to vote, so that an older copy of the directory has a
-    /// lower generation [V7-46].
+    /// A counter that rises whenever the member regains its right to vote, so that an older copy of the
+    /// directory has a lower generation [V7-46].
     pub generation: u64,
     /// What this directory remembers of the other members.
     pub members: Vec<MemberRecord>,
-    /// If the replica has diverged from a majority: the first and the last decree of the range in which that happened [V7-47].
+    /// If the replica has diverged from a majority: the first and the last decree of the range in which that
+    /// happened [V7-47].
     pub differs: Option<(Decree, Decree)>,
     /// What has diverged from the majority, if `differs` is set: the requests, the answers or the state.
     pub differs_in: Subject,
@@ -195,18 +200,18 @@ pub struct DirectoryRecord {
     pub has_non_voting: bool,
     /// The member's record of its participation in the set.
     pub past: Past,
-    /// For each member: the ballot number of its newest log entry at the time when it reported `MemberRecord::held`. Members that have not
-    /// reported a ballot are absent [V7-46].
+    /// For each member: the ballot number of its newest log entry at the time when it reported
+    /// `MemberRecord::held`. Members that have not reported a ballot are absent [V7-46].
     pub ballots: BTreeMap<MemberId, u32>,
-    /// Records which founders are [known to have started](crate::wire::Supplement::met). The first value is the
-    /// [hash](crate::wire::ListHash::sum) of the member list, and the second is a bit mask over that list. Used only until this member
-    /// first votes [V7-54].
+    /// Records which founders are [known to have started](crate::wire::Supplement::met). The first value is
+    /// the [hash](crate::wire::ListHash::sum) of the member list, and the second is a bit mask over that
+    /// list. Used only until this member first votes [V7-54].
     pub met: (u64, u64),
-    /// Whether the set's identity is provisional. This is the case if the set has had legacy members, because the legacy library may then
-    /// run on this directory again, without updating this file [V7-48].
+    /// Whether the set's identity is provisional. This is the case if the set has had legacy members, because
+    /// the legacy library may then run on this directory again, without updating this file [V7-48].
     pub is_provisional: bool,
-    /// The fingerprint of the checkpoint for which `members` and the history hashes are valid, or 0 if there is no checkpoint. Used only if
-    /// `is_provisional` is set.
+    /// The fingerprint of the checkpoint for which `members` and the history hashes are valid, or 0 if there
+    /// is no checkpoint. Used only if `is_provisional` is set.
     pub checkpoint: u64,
 }
 
@@ -230,7 +235,8 @@ impl From<Identity> for DirectoryRecord {
 }
 
 impl DirectoryRecord {
-    /// Returns the identities of the directory's set and of the sets from which it has forked. Returns `None` if the set has no identity.
+    /// Returns the identities of the directory's set and of the sets from which it has forked. Returns `None`
+    /// if the set has no identity.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.identity.claim.settled.map(|set| Lineage { set, forks: self.forks.clone() })
@@ -338,7 +344,8 @@ impl DirectoryRecord {
         record.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
         record.is_provisional = match reader.u8("provisional") {
             Ok(flag) => flag != 0,
-            // A file from an earlier release lacks this flag. Derive it from whether any member was last seen running the legacy library.
+            // A file from an earlier release lacks this flag. Derive it from whether any member was last seen
+            // running the legacy library.
             Err(_) => record.past.has_legacy_member(),
         };
         record.checkpoint = reader.u64("checkpoint").unwrap_or(0);
@@ -346,9 +353,9 @@ impl DirectoryRecord {
     }
 }
 
-/// The identity of a set, together with the identities of the earlier sets from which its history has forked. Tools write a `Lineage` in
-/// place of the regular identity file. Such a file has no directory id, so any member may start on a copy of the directory. Earlier
-/// releases treat the file as damaged and replace it.
+/// The identity of a set, together with the identities of the earlier sets from which its history has forked.
+/// Tools write a `Lineage` in place of the regular identity file. Such a file has no directory id, so any
+/// member may start on a copy of the directory. Earlier releases treat the file as damaged and replace it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
     /// The identity of the set.
@@ -358,11 +365,13 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage of a new set with the identity `set`, whose history forks from this history after `decree`.
+    /// The lineage of a new set with the identity `set`, whose history forks from this history after
+    /// `decree`.
     #[must_use]
     pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
         self.forks.push(Fork { parent: self.set, decree });
-        // If the end of the log was lost, previously recorded fork points may be higher than `decree`. Lower them to `decree`.
+        // If the end of the log was lost, previously recorded fork points may be higher than `decree`. Lower
+        // them to `decree`.
         for fork in &mut self.forks {
             fork.decree = fork.decree.min(decree);
         }
@@ -393,7 +402,8 @@ impl Lineage {
         seal(fields)
     }
 
-    /// Decodes a `Lineage` from an identity file in any version of the format. Returns `None` if the set has no identity yet.
+    /// Decodes a `Lineage` from an identity file in any version of the format. Returns `None` if the set has
+    /// no identity yet.
     ///
     /// # Errors
     /// If the file is damaged.
@@ -404,8 +414,8 @@ impl Lineage {
     }
 }
 
-/// A placeholder for the directory id. A [`Lineage`] has no directory id, but reuses the encoder and decoder of `DirectoryRecord`, which
-/// need one.
+/// A placeholder for the directory id. A [`Lineage`] has no directory id, but reuses the encoder and decoder
+/// of `DirectoryRecord`, which need one.
 const STAND_IN: [u8; 16] = [1; 16];
 
 fn put_member(member: MemberId, out: &mut BytesMut) {

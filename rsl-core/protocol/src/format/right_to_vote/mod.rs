@@ -1,4 +1,5 @@
-//! The files that record whether a member may vote. `engine/right_to_vote/mod.rs` describes all conditions for voting.
+//! The files that record whether a member may vote. `engine/right_to_vote/mod.rs` describes all conditions
+//! for voting.
 
 mod identity;
 mod past;
@@ -13,7 +14,8 @@ pub use self::progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use self::promise::{Promise, PromiseError};
 
 impl DirectoryRecord {
-    /// Describes the first invariant that this record breaks, if any. No release writes a record that breaks an invariant [V7-25].
+    /// Describes the first invariant that this record breaks, if any. No release writes a record that breaks
+    /// an invariant [V7-25].
     #[must_use]
     pub fn broken_invariant(&self) -> Option<&'static str> {
         let members: BTreeSet<_> = self.members.iter().map(|known| known.member).collect();

@@ -8,40 +8,45 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
-/// A member's record of its participation in the set. It is stored separately, because the logs may be lost or replaced.
+/// A member's record of its participation in the set. It is stored separately, because the logs may be lost
+/// or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Past {
     /// The last configuration in which this member has accepted a log entry, or 0.
     pub voted_in: u32,
-    /// The [hashes](crate::wire::ListHash::entries) of the members of configuration `voted_in`, in ascending order. Empty if the members
-    /// are unknown.
+    /// The [hashes](crate::wire::ListHash::entries) of the members of configuration `voted_in`, in ascending
+    /// order. Empty if the members are unknown.
     pub list: Vec<u64>,
-    /// If a new set was started from this directory: the decree and the ballot number of the newest log entry at that time [V7-54].
+    /// If a new set was started from this directory: the decree and the ballot number of the newest log entry
+    /// at that time [V7-54].
     pub founded_at: Option<(Decree, u32)>,
-    /// Some member of the configuration is known to have had log entries. So the set is not new, even if a majority of the members have
-    /// empty directories.
+    /// Some member of the configuration is known to have had log entries. So the set is not new, even if a
+    /// majority of the members have empty directories.
     pub has_met_history: bool,
     /// The identity file was found damaged, and the member has not obtained a set identity since then.
     pub has_lost_identity: bool,
-    /// The logs and checkpoints were found deleted, and the member has not regained its right to vote since then. Such a member may join
-    /// another set [V7-55].
+    /// The logs and checkpoints were found deleted, and the member has not regained its right to vote since
+    /// then. Such a member may join another set [V7-55].
     pub is_cleaned: bool,
-    /// True if the set has used pipelining, or was created by a tool. A set that is founded from this directory then resumes pipelining, if
-    /// its settings allow that [V7-11].
+    /// True if the set has used pipelining, or was created by a tool. A set that is founded from this
+    /// directory then resumes pipelining, if its settings allow that [V7-11].
     pub resumes_pipelining: bool,
-    /// The number of the highest ballot that this library has logged in the directory. A higher ballot in the log shows that the legacy
-    /// library has run there since. `None` if pipelining is in use, because the legacy library cannot run on such a directory [V7-48].
+    /// The number of the highest ballot that this library has logged in the directory. A higher ballot in the
+    /// log shows that the legacy library has run there since. `None` if pipelining is in use, because the
+    /// legacy library cannot run on such a directory [V7-48].
     pub highest_ballot: Option<u32>,
-    /// The feature bits that each other member announced last. [`features_of`](Self::features_of) looks a member up [V7-56].
+    /// The feature bits that each other member announced last. [`features_of`](Self::features_of) looks a
+    /// member up [V7-56].
     pub releases: Vec<u32>,
-    /// Pairs of a decree and the hash of the committed history up to that decree, in ascending order. Hashing starts at the first listed
-    /// decree [V7-47].
+    /// Pairs of a decree and the hash of the committed history up to that decree, in ascending order. Hashing
+    /// starts at the first listed decree [V7-47].
     pub history: Vec<(Decree, u64)>,
 }
 
 impl Past {
-    /// Whether a new set was started from this directory, and the member has accepted no log entry since then.
+    /// Whether a new set was started from this directory, and the member has accepted no log entry since
+    /// then.
     #[must_use]
     pub fn is_founder(&self, newest: Position) -> bool {
         self.founded_at == Some((newest.decree, newest.ballot.id))
@@ -52,9 +57,9 @@ impl Past {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Updates this `Past` from `newest`, the newest log entry of this member, which must have the right to vote. `works` says whether the
-    /// replica participates in elections, and the member list is recorded only if it does. Returns true if anything has changed and must be
-    /// persisted.
+    /// Updates this `Past` from `newest`, the newest log entry of this member, which must have the right to
+    /// vote. `works` says whether the replica participates in elections, and the member list is recorded only
+    /// if it does. Returns true if anything has changed and must be persisted.
     pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
         let is_first_vote = has_voted && self.voted_in != configuration.number;
@@ -62,8 +67,8 @@ impl Past {
             self.voted_in = configuration.number;
             self.list.clear();
         }
-        // Store the member list of configuration 1 even before this member accepts its first log entry, because it may promise a ballot
-        // before then.
+        // Store the member list of configuration 1 even before this member accepts its first log entry,
+        // because it may promise a ballot before then.
         let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
         if has_new_list {
             self.list = ListHash::entries(&configuration.members);
@@ -71,7 +76,8 @@ impl Past {
         is_first_vote || has_new_list
     }
 
-    /// Builds an entry of `releases`: three bytes of the checksum of the member id, and the lowest byte of `features`.
+    /// Builds an entry of `releases`: three bytes of the checksum of the member id, and the lowest byte of
+    /// `features`.
     #[must_use]
     pub fn release(member: MemberId, features: u64) -> u32 {
         let [a, b, c, ..] = crate::wire::checksum(member.as_bytes()).to_le_bytes();
@@ -105,8 +111,8 @@ impl Past {
         Some(lowest | bytes.next().unwrap_or(0) << 8)
     }
 
-    /// Whether some member runs the legacy library, that is, it sent no `Announcement` at the last contact. Always false with pipelining,
-    /// which legacy members do not support.
+    /// Whether some member runs the legacy library, that is, it sent no `Announcement` at the last contact.
+    /// Always false with pipelining, which legacy members do not support.
     #[must_use]
     pub fn has_legacy_member(&self) -> bool {
         self.highest_ballot.is_some() && self.releases.iter().any(|entry| entry.to_le_bytes()[0] == 0)
@@ -134,7 +140,8 @@ impl Past {
         for entry in list.iter() {
             out.put_u64_le(*entry);
         }
-        // A long member list leaves too little room for all history hashes. In that case, keep the first hash and the newest ones.
+        // A long member list leaves too little room for all history hashes. In that case, keep the first hash
+        // and the newest ones.
         let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
@@ -180,9 +187,9 @@ impl Past {
 }
 
 impl DirectoryRecord {
-    /// At startup, detects whether an operator has prepared the directory as the beginning of a new set. If so, records that fact and
-    /// returns true. This has to be inferred: `ChangeReplicaSet` changes only the members in a checkpoint, and the legacy utility does not
-    /// update the identity file.
+    /// At startup, detects whether an operator has prepared the directory as the beginning of a new set. If
+    /// so, records that fact and returns true. This has to be inferred: `ChangeReplicaSet` changes only the
+    /// members in a checkpoint, and the legacy utility does not update the identity file.
     pub fn note_prepared(
         &mut self,
         newest: Position,

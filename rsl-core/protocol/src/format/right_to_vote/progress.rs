@@ -1,4 +1,5 @@
-//! The progress file, which records a decree that the directory's log is known to have reached. Legacy directories do not have this file.
+//! The progress file, which records a decree that the directory's log is known to have reached. Legacy
+//! directories do not have this file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -6,25 +7,28 @@ use crate::types::{Decree, Position, ProtocolVersion};
 use crate::wire::checksum;
 use crate::wire::codec::{Reader, put_ballot};
 
-/// The name of the progress file, which records how far the log has reached. Legacy replicas do not use this file.
+/// The name of the progress file, which records how far the log has reached. Legacy replicas do not use this
+/// file.
 pub const PROGRESS_FILE: &str = "progress.dat";
 /// The empty file with which an operator lets a member vote although it may have lost data.
 pub const VOUCH_FILE: &str = "vouched";
 
 const MAGIC: &[u8] = b"RSLPROG1";
 
-/// A lower bound on how far a member's log has reached. Because it is only a lower bound, a stale or missing progress file is safe.
+/// A lower bound on how far a member's log has reached. Because it is only a lower bound, a stale or missing
+/// progress file is safe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
     /// The number of the configuration when this progress was recorded.
     pub configuration: u32,
-    /// A committed decree that was stored in the log. If the log now ends before this decree, the log is incomplete.
+    /// A committed decree that was stored in the log. If the log now ends before this decree, the log is
+    /// incomplete.
     pub chosen: Decree,
     /// The decree in the name of the newest non-empty log file, if known.
     pub log: Option<Decree>,
-    /// The position of the last vote in a damaged log. Set only if all damage was before that vote. Once the replica has caught up to this
-    /// position, no vote is missing.
+    /// The position of the last vote in a damaged log. Set only if all damage was before that vote. Once the
+    /// replica has caught up to this position, no vote is missing.
     pub newest: Option<Position>,
     /// The file was found damaged. It proves only that the directory has been in use.
     pub is_damaged: bool,
@@ -35,7 +39,8 @@ impl Progress {
     pub const DAMAGED: Progress =
         Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
 
-    /// Returns a copy with `newest` cleared. Used when the data loss turns out to be larger than the visible damage in the log.
+    /// Returns a copy with `newest` cleared. Used when the data loss turns out to be larger than the visible
+    /// damage in the log.
     #[must_use]
     pub const fn without_newest(self) -> Progress {
         Progress { newest: None, ..self }
@@ -44,9 +49,9 @@ impl Progress {
     /// The size of the file. The file is smaller than a sector, so that it can be overwritten in place.
     pub const SIZE: usize = 115;
 
-    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROG1"; `configuration` (4); `chosen` (8); a presence flag and
-    /// `log` (1 + 8); a presence flag and the decree and ballot of `newest` (1 + 8 + 4 + 64); `is_damaged` (1); and a checksum of all
-    /// preceding bytes.
+    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROG1"; `configuration` (4);
+    /// `chosen` (8); a presence flag and `log` (1 + 8); a presence flag and the decree and ballot of `newest`
+    /// (1 + 8 + 4 + 64); `is_damaged` (1); and a checksum of all preceding bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let newest = self.newest.unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The promise file. It stores a promised ballot outside the log, and records whether data was lost. Legacy directories do not have this
-//! file.
+//! The promise file. It stores a promised ballot outside the log, and records whether data was lost. Legacy
+//! directories do not have this file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,11 +13,13 @@ pub struct Promise {
     /// The highest ballot that was promised or accepted. Checkpoints of versions 1 and 2 do not contain it
     /// [HARD-41] [HARD-370].
     pub promised: Ballot,
-    /// The position of the newest accepted vote that was lost when part of the log became unreadable [HARD-374].
+    /// The position of the newest accepted vote that was lost when part of the log became
+    /// unreadable [HARD-374].
     pub relearn: Option<Position>,
 }
 
-/// Why a promise file is invalid. An invalid file means that a promise is lost, so the replica must not start.
+/// Why a promise file is invalid. An invalid file means that a promise is lost, so the replica must not
+/// start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PromiseError {
@@ -32,27 +34,28 @@ pub enum PromiseError {
 const MAGIC: &[u8] = b"RSLPROM1";
 
 impl Promise {
-    /// Returns a marker value for the `relearn` field, which means that any part of the directory's data may have been lost. Every release
-    /// that reads this file refuses to vote while the marker is set. `configuration` is the configuration in which the loss was detected,
-    /// or 0.
+    /// Returns a marker value for the `relearn` field, which means that any part of the directory's data may
+    /// have been lost. Every release that reads this file refuses to vote while the marker is set.
+    /// `configuration` is the configuration in which the loss was detected, or 0.
     #[must_use]
     pub const fn all_lost(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
     }
 
-    /// Like [`all_lost`](Self::all_lost), but the loss happened before `configuration` began, so the member may vote from that
-    /// configuration on.
+    /// Like [`all_lost`](Self::all_lost), but the loss happened before `configuration` began, so the member
+    /// may vote from that configuration on.
     pub fn lost_before(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
     }
 
-    /// Extracts the configuration number from a [`lost_before`](Self::lost_before) marker. Returns `None` for any other value.
+    /// Extracts the configuration number from a [`lost_before`](Self::lost_before) marker. Returns `None` for
+    /// any other value.
     pub fn known_from(relearn: Position) -> Option<u32> {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 
-    /// Extracts the configuration number from a data-loss marker such as [`all_lost`](Self::all_lost). Returns `None` for an ordinary
-    /// position.
+    /// Extracts the configuration number from a data-loss marker such as [`all_lost`](Self::all_lost).
+    /// Returns `None` for an ordinary position.
     #[must_use]
     pub fn lost_in(relearn: Position) -> Option<u32> {
         (relearn.decree == Decree(u64::MAX)).then_some(relearn.ballot.id)
@@ -61,8 +64,8 @@ impl Promise {
     /// Combines two promises by taking the higher value of each field.
     #[must_use]
     pub fn merge(self, other: Promise) -> Promise {
-        // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest ballot separately. An
-        // `all_lost` value is not the position of a vote, and overrides any position.
+        // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest
+        // ballot separately. An `all_lost` value is not the position of a vote, and overrides any position.
         let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
             (Some(_), None) => a,
             (None, Some(_)) => b,
@@ -72,8 +75,9 @@ impl Promise {
         Promise { promised: self.promised.max(other.promised), relearn }
     }
 
-    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROM1"; the `promised` ballot (4 + 64); a presence flag, the
-    /// decree (8) and the ballot (4 + 64) of `relearn`; and a checksum of all preceding bytes.
+    /// Encodes the file. The fields, with their sizes in bytes, are: "RSLPROM1"; the `promised` ballot (4 +
+    /// 64); a presence flag, the decree (8) and the ballot (4 + 64) of `relearn`; and a checksum of all
+    /// preceding bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let put = |ballot, out: &mut BytesMut| {

@@ -157,8 +157,8 @@ fn log(records: &[Record]) -> Vec<u8> {
     bytes
 }
 
-/// A transfer ends between two records, or fails. Incomplete records and zeroes are errors [XFER-22] [WIRE-39]
-/// [XFER-7].
+/// A transfer ends between two records, or fails. Incomplete records and zeroes are
+/// errors [XFER-22] [WIRE-39] [XFER-7].
 #[test]
 fn streams_are_strict() {
     let records = every_record();

@@ -28,7 +28,8 @@ pub struct Description {
     pub unready: String,
     /// The replica's setting `admin`. Empty if the setting is off.
     pub admin: String,
-    /// The members that have recently acknowledged a vote, each with the acknowledged decree. Only a primary fills this list.
+    /// The members that have recently acknowledged a vote, each with the acknowledged decree. Only a primary
+    /// fills this list.
     pub followers: Vec<(MemberId, Decree)>,
 }
 

@@ -12,7 +12,8 @@ use crate::wire::{DecodeError, ServiceReport};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Findings {
-    /// Pairs of a decree and the replica's running checksum of all requests up to that decree, in ascending order.
+    /// Pairs of a decree and the replica's running checksum of all requests up to that decree, in ascending
+    /// order.
     pub requests: Vec<(Decree, u64)>,
     /// The report of the replica's application, if that application is a `Replicated`.
     pub service: Option<ServiceReport>,

@@ -26,9 +26,9 @@ fn resealed(mut trailer: Vec<u8>) -> Vec<u8> {
     trailer
 }
 
-/// Status messages and invitations of every version include the trailer in their length. A reader that does not
-/// know the trailer decodes the same message. Other messages remain unchanged [V7-1] [PROTO-32] [PROTO-189]
-/// [WIRE-75].
+/// Status messages and invitations of every version include the trailer in their length. A reader that does
+/// not know the trailer decodes the same message. Other messages remain
+/// unchanged [V7-1] [PROTO-32] [PROTO-189] [WIRE-75].
 #[test]
 fn the_trailer_goes_behind_the_fields_of_status_messages() {
     for version in ProtocolVersion::ALL {

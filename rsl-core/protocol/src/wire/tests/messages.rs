@@ -164,8 +164,8 @@ fn bad_headers_are_refused() {
     }
 }
 
-/// Bytes after the known fields are ignored, inside `length` or after it. In a vote, bytes inside `length` are
-/// requests [PROTO-32].
+/// Bytes after the known fields are ignored, inside `length` or after it. In a vote, bytes inside `length`
+/// are requests [PROTO-32].
 #[test]
 fn bytes_behind_the_fields_are_ignored() {
     for version in ProtocolVersion::ALL {
@@ -226,8 +226,8 @@ fn ids_are_1_to_14_and_two_of_them_belong_to_the_learn_port() {
     }
 }
 
-/// The checksum covers everything after its field. Only the receiver of a vote verifies it [WIRE-79] [WIRE-81]
-/// [HARD-15].
+/// The checksum covers everything after its field. Only the receiver of a vote verifies
+/// it [WIRE-79] [WIRE-81] [HARD-15].
 #[test]
 fn the_message_checksum_covers_what_follows_it() {
     for version in ProtocolVersion::ALL {

@@ -122,8 +122,8 @@ fn relinquishing_votes_may_carry_requests() {
     }
 }
 
-/// Invalid request lengths: 0, after the end, near 2^32, and 1 to 3 remaining bytes [WIRE-85] [HARD-5] [HARD-6]
-/// [HARD-312].
+/// Invalid request lengths: 0, after the end, near 2^32, and 1 to 3 remaining
+/// bytes [WIRE-85] [HARD-5] [HARD-6] [HARD-312].
 #[test]
 fn malformed_requests_are_refused() {
     for version in ProtocolVersion::ALL {
@@ -308,8 +308,8 @@ fn oversized_set_cookies_come_from_the_own_log_only() {
     assert_eq!(Vote::new(header(V4), &content), Err(refused));
 }
 
-/// A linked vote keeps its link, also when it is proposed again. Nobody who does not know links can take it for another vote
-/// [V7-11].
+/// A linked vote keeps its link, also when it is proposed again. Nobody who does not know links can take it
+/// for another vote [V7-11].
 #[test]
 fn links_are_part_of_a_vote() {
     let first = vote(V6, &["a"]);

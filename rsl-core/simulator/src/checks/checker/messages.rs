@@ -48,7 +48,8 @@ impl Checker {
                     | Message::PrepareAccepted(_)
             );
             let text = || format!("node {node} sends {:?}", message.kind());
-            // A member may be swapped back to legacy before its directory says that it is non-voting. The others must then ignore it.
+            // A member may be swapped back to legacy before its directory says that it is non-voting. The
+            // others must then ignore it.
             let is_wrong = counts && !self.is_legacy(node);
             return if is_wrong { Err(Violation::new("non-voting", text())) } else { Ok(()) };
         }

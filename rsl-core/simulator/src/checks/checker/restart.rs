@@ -9,9 +9,10 @@ use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
 use rsl_core_protocol::wire::Vote;
 
 impl Facts {
-    /// Whether a later primary's unsynced vote, if it has survived, explains why the replica starts with `accepted` in place of its durable
-    /// votes. Either `accepted` is that vote, or it is the next vote of a checkpoint. A copied checkpoint may supply any vote that is not
-    /// older, and the replica's own checkpoint the first of the replaced votes [V7-20] [V7-21].
+    /// Whether a later primary's unsynced vote, if it has survived, explains why the replica starts with
+    /// `accepted` in place of its durable votes. Either `accepted` is that vote, or it is the next vote of a
+    /// checkpoint. A copied checkpoint may supply any vote that is not older, and the replica's own
+    /// checkpoint the first of the replaced votes [V7-20] [V7-21].
     fn has_replaced_votes(&self, accepted: &Vote, loaded: Decree) -> bool {
         let is_own_next_vote =
             accepted.decree().follows(loaded) && self.kept.contains(&(accepted.decree(), accepted.ballot()));
@@ -29,8 +30,8 @@ impl Facts {
 }
 
 impl Checker {
-    /// Checks that a restart has found every durable promise and vote. `loaded` is the decree of the checkpoint that the application
-    /// has loaded, or 0 [PROTO-14] [PROTO-17].
+    /// Checks that a restart has found every durable promise and vote. `loaded` is the decree of the
+    /// checkpoint that the application has loaded, or 0 [PROTO-14] [PROTO-17].
     pub(crate) fn recovered(
         &mut self,
         node: usize,
@@ -52,7 +53,8 @@ impl Checker {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
-        // Without the one history, the checker knows only that votes in flight of an earlier configuration may be void.
+        // Without the one history, the checker knows only that votes in flight of an earlier configuration
+        // may be void.
         let may_be_void =
             |vote: &(Decree, Ballot)| facts.linked.get(vote).is_some_and(|number| *number < configuration);
         while facts.kept.last().is_some_and(|vote| {
@@ -61,19 +63,22 @@ impl Checker {
             facts.kept.pop_last();
         }
         let newest = facts.kept.last().copied().unwrap_or_default();
-        // A vote may be missing if the replica knows that it has to fetch it before it votes again [HARD-374].
+        // A vote may be missing if the replica knows that it has to fetch it before it votes
+        // again [HARD-374].
         let missing = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
         if (position.decree, position.ballot).max(missing) < newest && !may_be_newest {
             let text = format!("node {node} starts with {position}, durable was {} {}", newest.0, newest.1);
             return Err(Violation::new("PROTO-26", text));
         }
-        // A Decision leaves a promised ballot without an owner, which binds the replica to nobody. Such a ballot is one too high if the
-        // Decision is replayed on a checkpoint that was saved after it, so it is not recorded [STOR-59] [PROTO-73].
+        // A Decision leaves a promised ballot without an owner, which binds the replica to nobody. Such a
+        // ballot is one too high if the Decision is replayed on a checkpoint that was saved after it, so it
+        // is not recorded [STOR-59] [PROTO-73].
         if promised.member != MemberId::EMPTY {
             facts.promised = promised;
         }
-        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged vote. That is safe: the acknowledged vote
-        // is chosen and part of the state, so every log that reaches the next vote has it too.
+        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged vote. That
+        // is safe: the acknowledged vote is chosen and part of the state, so every log that reaches the next
+        // vote has it too.
         if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
             facts.acked.ballot = facts.acked.ballot.min(position.ballot);
         }
@@ -94,7 +99,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Records that a replica with a journal starts as a voter: the journal has restored whatever its logs had lost.
+    /// Records that a replica with a journal starts as a voter: the journal has restored whatever its logs
+    /// had lost.
     pub(crate) fn journal_has_all(&mut self, node: usize) {
         self.facts[node].forgot_in = 0;
     }
@@ -104,8 +110,9 @@ impl Checker {
         self.facts[node].heard.insert(from);
     }
 
-    /// Checks the first vote of a replica that has forgotten a vote of this configuration. Any other member may be a primary that still
-    /// counts the forgotten vote. So the replica must have heard from all voters, or two more decrees must be chosen [HARD-395].
+    /// Checks the first vote of a replica that has forgotten a vote of this configuration. Any other member
+    /// may be a primary that still counts the forgotten vote. So the replica must have heard from all voters,
+    /// or two more decrees must be chosen [HARD-395].
     pub(super) fn check_return(&mut self, node: usize, configuration: u32) -> Check {
         let facts = &mut self.facts[node];
         if std::mem::take(&mut facts.forgot_in) != configuration
@@ -131,7 +138,8 @@ impl Checker {
             && acked.decree.min(self.history.last_chosen()) > forgot_through.decree
     }
 
-    /// Records that a replica has lost its disk, and with it its promises and acknowledgements. What was chosen with its help stays chosen.
+    /// Records that a replica has lost its disk, and with it its promises and acknowledgements. What was
+    /// chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         let tokens = std::mem::take(&mut self.facts[node].tokens);
         let owed = self.history.last_chosen_with(member(node));
@@ -164,8 +172,8 @@ mod tests {
         Vote::with_link(header, &VoteContent::default(), before.map(Link::to)).unwrap()
     }
 
-    /// Votes 1 to 5 are durable, and a later primary's vote for `proposed_again` is not. The replica loads a checkpoint and starts with one
-    /// of the durable votes. Returns the rule that this breaks.
+    /// Votes 1 to 5 are durable, and a later primary's vote for `proposed_again` is not. The replica loads a
+    /// checkpoint and starts with one of the durable votes. Returns the rule that this breaks.
     fn start(proposed_again: Option<u64>, loaded: u64, accepted: u64) -> Result<(), &'static str> {
         let mut votes = vec![vote(0, 1, None)];
         for decree in 1..=5 {
@@ -188,7 +196,8 @@ mod tests {
         found.map_err(|violation| violation.rule)
     }
 
-    /// A start may bring back a replaced vote only as the next vote of the checkpoint whose decree was proposed again [PROTO-26] [V7-20].
+    /// A start may bring back a replaced vote only as the next vote of the checkpoint whose decree was
+    /// proposed again [PROTO-26] [V7-20].
     #[test]
     fn a_start_without_the_newest_durable_vote_needs_a_reason() {
         assert_eq!(start(None, 0, 5), Ok(()));

@@ -5,7 +5,8 @@ use crate::plan::{member, member_set};
 use rsl_core_protocol::types::ProtocolVersion;
 use rsl_core_protocol::wire::{Header, VoteContent};
 
-/// A vote that only its proposer held is lost with the proposer's disk. One later acknowledgement does not make a majority.
+/// A vote that only its proposer held is lost with the proposer's disk. One later acknowledgement does not
+/// make a majority.
 #[test]
 fn a_vote_that_was_lost_with_its_owner_is_not_chosen_later() {
     let (owner, other) = (member(0), member(1));
@@ -27,8 +28,8 @@ fn a_vote_that_was_lost_with_its_owner_is_not_chosen_later() {
     }
 }
 
-/// Decree 3 is in flight when a later primary ends the configuration at decree 2. Only then may a replica forget
-/// decree 3, and a majority for it is a violation.
+/// Decree 3 is in flight when a later primary ends the configuration at decree 2. Only then may a replica
+/// forget decree 3, and a majority for it is a violation.
 #[test]
 fn only_a_vote_past_the_chosen_end_of_its_configuration_is_void() {
     let (old, new) = (Ballot::new(1, member(0)), Ballot::new(2, member(1)));
@@ -55,8 +56,8 @@ fn only_a_vote_past_the_chosen_end_of_its_configuration_is_void() {
     assert!(history.acked(member(2), Key::of(&third), value_of(&third)).is_err());
 }
 
-/// A new primary holds the last votes of its predecessor, which puts them at a majority. They are still chosen only
-/// together with a vote of the new primary [V7-14].
+/// A new primary holds the last votes of its predecessor, which puts them at a majority. They are still
+/// chosen only together with a vote of the new primary [V7-14].
 #[test]
 fn votes_of_an_earlier_ballot_are_chosen_only_with_a_later_one() {
     let (old, new) = (Ballot::new(1, member(0)), Ballot::new(3, member(1)));

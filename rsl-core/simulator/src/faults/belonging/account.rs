@@ -1,5 +1,5 @@
-//! The simulator's own records: what each directory has lost, who could know that, and so whether a row of "What nobody
-//! can detect" in `docs/GUARANTEES.md` applies.
+//! The simulator's own records: what each directory has lost, who could know that, and so whether a row of
+//! "What nobody can detect" in `docs/GUARANTEES.md` applies.
 
 mod excuses;
 
@@ -18,7 +18,8 @@ use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
 use rsl_core_protocol::wire::Vote;
 
-/// After this much contact a member knows how far another member's log reaches. The next constant is the time to store that.
+/// After this much contact a member knows how far another member's log reaches. The next constant is the time
+/// to store that.
 const TIME_TO_REPORT: Duration = Duration::from_secs(3);
 const TIME_TO_STORE_REPORT: Duration = Duration::from_secs(65);
 /// After this much contact an empty member knows that another member has a history.
@@ -36,7 +37,8 @@ pub(super) struct Witnesses {
 /// What a directory lacks.
 #[derive(Clone, Debug)]
 pub(super) enum Loss {
-    /// The directory is new or wiped. The flag says that it has been in contact with a member that has a history.
+    /// The directory is new or wiped. The flag says that it has been in contact with a member that has a
+    /// history.
     Empty {
         has_met_history: bool,
     },
@@ -56,7 +58,8 @@ impl Loss {
 
 /// What the account knows of one machine.
 pub(crate) struct Seen {
-    /// The state and the last executed decree of the machine's latest process, and the last decree in its log.
+    /// The state and the last executed decree of the machine's latest process, and the last decree in its
+    /// log.
     pub(super) state: State,
     pub(super) executed: Decree,
     pub(super) accepted: Decree,
@@ -65,7 +68,8 @@ pub(crate) struct Seen {
     pub(super) loss: Option<(Loss, Instant)>,
     /// The directory has lost some of its files, or is a copy whose files may not fit each other.
     pub(super) is_damaged: bool,
-    /// A state that the set has acknowledged since that loss. The loss is over once the member has that state and is ready.
+    /// A state that the set has acknowledged since that loss. The loss is over once the member has that state
+    /// and is ready.
     awaits: Option<State>,
     /// When the member first participated in an election since its last loss.
     pub(super) worked_at: Option<Instant>,
@@ -138,15 +142,18 @@ pub(crate) struct Account {
     pub(super) identities: [Vec<SetId>; 2],
     /// The hosts that have run with a wrong list of members, once for each such run.
     pub(super) relisted: Vec<usize>,
-    /// The hosts whose start with a wrong list has died. A start records a longer list before it uses it [V7-54].
+    /// The hosts whose start with a wrong list has died. A start records a longer list before it uses
+    /// it [V7-54].
     pub(super) died_with_list: Vec<usize>,
     pub(super) is_restored: bool,
     restored_at: Instant,
-    /// The hosts that became primary with the help of an old directory, although they lacked acknowledged requests.
+    /// The hosts that became primary with the help of an old directory, although they lacked acknowledged
+    /// requests.
     pub(super) misled: BTreeSet<usize>,
     /// The fault that has let a member serve another history.
     pub(super) cause_of_fork: Option<Excuse>,
-    /// Empty members, or an only voter without its identity, have founded another set, and could not know better.
+    /// Empty members, or an only voter without its identity, have founded another set, and could not know
+    /// better.
     pub(super) is_refounded: bool,
     /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
@@ -260,7 +267,8 @@ impl World<'_> {
         self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(returned)
     }
 
-    /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it was in no majority.
+    /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it
+    /// was in no majority.
     pub(crate) fn account_for_start(&mut self, host: usize) {
         self.update_seen(host);
         self.nodes[host].seen.started_at = self.now;
@@ -310,7 +318,8 @@ impl World<'_> {
             witnesses.known.retain(|witness, _| *witness != host);
         }
         let known = &mut self.nodes[host];
-        // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its directory are then another set.
+        // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its
+        // directory are then another set.
         let is_alone = known
             .seen
             .configuration
@@ -336,7 +345,8 @@ impl World<'_> {
         }
     }
 
-    /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in any set that it meets later.
+    /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in
+    /// any set that it meets later.
     pub(crate) fn account_for_election(&mut self, host: usize) {
         if self.nodes[host].seen.worked_at.is_none() {
             self.nodes[host].seen.worked_at = Some(self.now);
@@ -353,7 +363,8 @@ impl World<'_> {
         }
     }
 
-    /// Records a restore of all machines. Requests after the snapshots may be lost, so the first history to acknowledge one is the set's.
+    /// Records a restore of all machines. Requests after the snapshots may be lost, so the first history to
+    /// acknowledge one is the set's.
     pub(super) fn account_for_restore(&mut self) {
         let account = &mut self.account;
         account.is_restored = true;
@@ -376,7 +387,8 @@ impl World<'_> {
             let witnesses = &mut snapshot.witnesses;
             let known = &self.nodes[host];
             let executed = self.nodes[host].seen.executed;
-            // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that is.
+            // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long
+            // that is.
             let has_replaced_tail = snapshot
                 .tail
                 .zip(known.newest_ballot())
@@ -426,7 +438,8 @@ impl World<'_> {
 
     fn review_loss(&mut self, host: usize) {
         let Some((_, since)) = self.nodes[host].seen.loss else { return };
-        // The host must reach one fixed state, not the newest, because a secondary may always lag by one decree.
+        // The host must reach one fixed state, not the newest, because a secondary may always lag by one
+        // decree.
         let news =
             self.account.branches.first().filter(|main| main.acknowledged_at > since).map(|main| main.tip);
         self.nodes[host].seen.awaits = self.nodes[host].seen.awaits.or(news);
@@ -463,8 +476,9 @@ impl World<'_> {
         }
     }
 
-    /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree compares hashes only at sparse
-    /// decrees. It is sure to notice a fork only if the other's branch is longer than a quarter of its own.
+    /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree
+    /// compares hashes only at sparse decrees. It is sure to notice a fork only if the other's branch is
+    /// longer than a quarter of its own.
     fn note_short_forks(&mut self) {
         for &(from, to) in self.account.contacts.keys() {
             let one = &self.nodes[from];

@@ -12,7 +12,8 @@ use crate::world::network::End;
 use crate::world::{Check, Event, World};
 use rsl_core_protocol::types::{Decree, MemberSet};
 
-/// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
+/// After this much contact with a serving member, a member must have stopped acknowledging requests in its
+/// own fork.
 const FORK_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this much contact, two members with different states must not both be ready.
 pub(super) const FORK_DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,7 +75,8 @@ impl World<'_> {
             self.account.voters = self.first_set().filter(has_voted).collect();
         }
         if index == 0 && (Some(host) == self.account.twin || own.members != self.account.members) {
-            // A twin or a host with another list has acknowledged first, so the fork will show at a member that has lost nothing.
+            // A twin or a host with another list has acknowledged first, so the fork will show at a member
+            // that has lost nothing.
             self.account.is_refounded |= self.could_found(host);
             let cause =
                 if self.could_found(host) { Some(Excuse::BlindFounders) } else { self.excuse_for_copy(host) };
@@ -101,7 +103,8 @@ impl World<'_> {
         }
     }
 
-    /// Records a new history with acknowledged requests. Any but the first is a violation, unless an undetectable fault excuses it.
+    /// Records a new history with acknowledged requests. Any but the first is a violation, unless an
+    /// undetectable fault excuses it.
     fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
         if let Some(main) = self.account.branches.first() {
             let has_main =
@@ -158,7 +161,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether two hosts belong to different sets, because one was founded in a way that nobody could prevent.
+    /// Whether two hosts belong to different sets, because one was founded in a way that nobody could
+    /// prevent.
     fn are_two_sets(&self, one: usize, other: usize) -> bool {
         let set = |host: usize| self.nodes[host].set_identity();
         set(one) != set(other)

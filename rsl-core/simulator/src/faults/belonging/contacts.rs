@@ -1,4 +1,5 @@
-//! Which members have been in contact, and for how long. The rules demand that a member knows something only after enough contact.
+//! Which members have been in contact, and for how long. The rules demand that a member knows something only
+//! after enough contact.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use crate::world::network::End;
 use crate::world::{Conditions, World};
 
 impl World<'_> {
-    /// Records that a replica has greeted the process on another machine. A closed connection does not end that contact.
+    /// Records that a replica has greeted the process on another machine. A closed connection does not end
+    /// that contact.
     pub(crate) fn note_contact(&mut self, from: End, to: End) {
         if self.plan.slips.is_some() {
             self.account.contacts.entry((from.node, to.node)).or_insert(self.now);
@@ -35,7 +37,8 @@ impl World<'_> {
         known.conditions.broken.is_some() || ends.into_iter().chain(frozen_until).any(|end| end > self.now)
     }
 
-    /// Ends the contacts with machines that are no peers any more. A contact that a fault disturbs begins anew.
+    /// Ends the contacts with machines that are no peers any more. A contact that a fault disturbs begins
+    /// anew.
     pub(super) fn review_contacts(&mut self) {
         let mut contacts = std::mem::take(&mut self.account.contacts);
         contacts.retain(|&(from, to), since| {

@@ -1,4 +1,5 @@
-//! Liveness: the slips end, a majority that has lost nothing serves, old directories return, and the primary is killed.
+//! Liveness: the slips end, a majority that has lost nothing serves, old directories return, and the primary
+//! is killed.
 
 use std::time::Duration;
 
@@ -64,8 +65,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A directory that has recorded a longer list by mistake takes no part with the right one, and says so. The operator empties it,
-    /// unless the members have changed: it then has to follow by itself.
+    /// A directory that has recorded a longer list by mistake takes no part with the right one, and says so.
+    /// The operator empties it, unless the members have changed: it then has to follow by itself.
     fn empty_misled_directories(&mut self) -> Check {
         for host in self.account.relisted.clone() {
             let process = self.nodes[host].process.as_ref();
@@ -85,7 +86,8 @@ impl World<'_> {
         self.retire_twin();
         self.settle_second_set();
         for host in 0..self.plan.size() {
-            // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files are deleted.
+            // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files
+            // are deleted.
             if self.nodes[host].has_refused {
                 self.excuse(Excuse::RefusedCheckpoint, "no service");
                 self.stop_machine(host);
@@ -115,10 +117,12 @@ impl World<'_> {
                 && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
             // Before the first request the founders have had nothing to lose.
             let is_founder = account.branches.is_empty() && !account.has_loss && host < self.plan.initial;
-            // An unnoticed old directory may have committed empty decrees in place of the decrees that this member has.
+            // An unnoticed old directory may have committed empty decrees in place of the decrees that this
+            // member has.
             let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
                 || (account.was_blind && known.has_stopped());
-            // After a restore, a member that starts late may still tell a ready member that its snapshot was older.
+            // After a restore, a member that starts late may still tell a ready member that its snapshot was
+            // older.
             let is_told =
                 account.is_restored && known.process.as_ref().is_some_and(|member| member.must_relearn());
             known.is_used
@@ -181,11 +185,14 @@ impl World<'_> {
             if !is_member || !matches!(known.seen.loss, Some((Loss::Old { .. }, _))) {
                 continue;
             }
-            // Empty decrees of the member's own are a fork too. No state shows that fork, but the member stops for it.
+            // Empty decrees of the member's own are a fork too. No state shows that fork, but the member
+            // stops for it.
             let has_stopped = known.has_stopped();
-            // The member has also forked if it won an election alone, with a ballot above those in the log that it has to fetch.
+            // The member has also forked if it won an election alone, with a ballot above those in the log
+            // that it has to fetch.
             let has_outbid = is_overdue && known.seen.worked_at.is_some();
-            // "Neither counts the other, and no new set begins, until you correct the list". Here a checkpoint has made the list permanent.
+            // "Neither counts the other, and no new set begins, until you correct the list". Here a
+            // checkpoint has made the list permanent.
             let keeps_list = self.account.relisted.contains(&host)
                 && known.seen.configuration.as_ref().is_some_and(|own| {
                     own.number == self.account.number && own.members != self.account.members

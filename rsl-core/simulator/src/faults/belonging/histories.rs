@@ -1,4 +1,5 @@
-//! The tree of all states that any process has had. The count and the chained hash of its requests identify a state.
+//! The tree of all states that any process has had. The count and the chained hash of its requests identify a
+//! state.
 
 use std::collections::BTreeMap;
 
@@ -113,7 +114,8 @@ impl Histories {
         if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
     }
 
-    /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had requests in the decree.
+    /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had
+    /// requests in the decree.
     fn after(&mut self, before: State, decree: Decree, digest: [u64; 4], sets: [bool; 2]) -> State {
         self.find(digest).unwrap_or_else(|| {
             let earlier = &self.entries[before.0];
@@ -142,7 +144,8 @@ impl Histories {
         self.contains(one, other) || self.contains(other, one)
     }
 
-    /// The first decree after which two processes had different states. Each argument is a state and the last executed decree.
+    /// The first decree after which two processes had different states. Each argument is a state and the last
+    /// executed decree.
     pub(super) fn fork(
         &self,
         (mut one, end): (State, Decree),

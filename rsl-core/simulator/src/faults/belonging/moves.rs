@@ -60,7 +60,8 @@ impl World<'_> {
             .is_some_and(|host| self.network.addresses.of(host).ip == entry.ip)
     }
 
-    /// After the slips, the operator puts each machine at the address that the primary wants for it, or else that the set has last used.
+    /// After the slips, the operator puts each machine at the address that the primary wants for it, or else
+    /// that the set has last used.
     pub(super) fn follow_addresses(&mut self) -> Check {
         let primary = self.primary().and_then(|host| self.nodes[host].process.as_ref());
         let state = primary.map(|process| process.node.wanted(process.clock.shows(self.now)));
@@ -77,7 +78,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What the primary's wish waits for, if all its members run with sound or new directories, and none serves another history.
+    /// What the primary's wish waits for, if all its members run with sound or new directories, and none
+    /// serves another history.
     pub(super) fn overdue_wish(&self, primary: usize) -> Option<String> {
         let process = self.nodes[primary].process.as_ref()?;
         let state = process.node.wanted(process.clock.shows(self.now));

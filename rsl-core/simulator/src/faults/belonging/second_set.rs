@@ -13,7 +13,8 @@ use crate::world::{Check, Event, Phase, World};
 use rsl_core_node::{Change, Cookie};
 use rsl_core_protocol::types::{MemberSet, Node};
 
-/// A member with a list waits five election delays for that list before it follows a stranger's invitation, on a clock that may be fast.
+/// A member with a list waits five election delays for that list before it follows a stranger's invitation,
+/// on a clock that may be fast.
 const MIN_DELAYS_FOR_LIST: u32 = 4;
 /// After this much contact a listed member has answered.
 const TIME_TO_ANSWER: Duration = Duration::from_secs(2);
@@ -77,7 +78,8 @@ impl World<'_> {
     }
 
     pub(super) fn take_over(&mut self) -> bool {
-        // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
+        // Sets without an identity cannot be told apart, so both must have served, which gives each an
+        // identity.
         let have_served = self.account.identities.iter().all(|known| !known.is_empty());
         let can_happen = have_served && !self.network.addresses.is_joined;
         let Some(second) = self.account.second_set.clone() else { return false };
@@ -106,8 +108,8 @@ impl World<'_> {
         Ok(true)
     }
 
-    /// At the healing, a second set that still has its victims' addresses keeps them, and the first set has to serve without those members.
-    /// Any other second set stops.
+    /// At the healing, a second set that still has its victims' addresses keeps them, and the first set has
+    /// to serve without those members. Any other second set stops.
     pub(super) fn settle_second_set(&mut self) {
         let Some(second) = self.account.second_set.clone() else { return };
         let ends = if self.network.addresses.is_joined && self.nodes[second.first].is_used {
@@ -120,7 +122,8 @@ impl World<'_> {
         ends.into_iter().for_each(|host| _ = self.retire(host));
     }
 
-    /// Whether a second set connects to this machine's address. Without a list, the member could not know which set is its own.
+    /// Whether a second set connects to this machine's address. Without a list, the member could not know
+    /// which set is its own.
     pub(crate) fn is_contested(&self, host: usize) -> bool {
         let has_victim = |(_, fault): &(_, Fault)| matches!(fault, Fault::Step(Step::SecondSet { victims, .. }) if victims.contains(&host));
         !self.is_healed() && self.plan.faults.iter().any(has_victim)

@@ -20,10 +20,12 @@ pub(super) struct Snapshot {
     /// The files that are still to be copied, and the pause after each.
     pending: Vec<PathBuf>,
     pause: Option<Duration>,
-    /// The highest decree that the copy may hold, and the members when the copying began. `members` is `None` for an empty directory.
+    /// The highest decree that the copy may hold, and the members when the copying began. `members` is `None`
+    /// for an empty directory.
     pub(super) end: Decree,
     members: Option<Arc<MemberSet>>,
-    /// The last executed decree and the ballot of the newest vote, if the snapshot is of one moment of a running member.
+    /// The last executed decree and the ballot of the newest vote, if the snapshot is of one moment of a
+    /// running member.
     pub(super) tail: Option<(Decree, Ballot)>,
     /// The files may not fit each other, because they were damaged or were copied one at a time.
     is_damaged: bool,

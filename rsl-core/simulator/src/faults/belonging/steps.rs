@@ -1,4 +1,5 @@
-//! Performs the operator's steps. A step that cannot apply, such as a change without a primary, is skipped and counted.
+//! Performs the operator's steps. A step that cannot apply, such as a change without a primary, is skipped
+//! and counted.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -236,8 +237,8 @@ impl World<'_> {
         }
     }
 
-    /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage requires, and any other refusal is
-    /// a violation.
+    /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage
+    /// requires, and any other refusal is a violation.
     pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
         if self.account.twin == Some(host) {
             self.retire(host);

@@ -212,10 +212,12 @@ impl Author {
         self.return_on(host, number, 500);
     }
 
-    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary has besides that member.
+    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary
+    /// has besides that member.
     fn return_on(&mut self, host: usize, number: usize, risk: u64) {
         if self.rng.chance(risk) {
-            // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
+            // While a member is isolated, new requests depend on the acknowledgements of the directory that
+            // is about to be put back.
             let host = self.founder();
             let lasts = self.units(1, 4);
             self.isolate(0, host, lasts);
@@ -332,7 +334,8 @@ impl Author {
         self.then(1, 6, Step::RestoreAll { first });
         let restored = self.at;
         for host in 0..hosts {
-            // The machine with the newest snapshot often starts late, because the others can then contradict its history.
+            // The machine with the newest snapshot often starts late, because the others can then contradict
+            // its history.
             let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
             let boots = restored + self.units(0, if is_late { 25 } else { 1 });
             self.faults.push((boots, Fault::Step(Step::Start(host))));

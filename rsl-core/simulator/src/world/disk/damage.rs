@@ -1,9 +1,10 @@
-//! Faults that a correct disk never has: stored bytes change, pages land in the wrong place, or the later pages
-//! of a write arrive without the earlier ones.
+//! Faults that a correct disk never has: stored bytes change, pages land in the wrong place, or the later
+//! pages of a write arrive without the earlier ones.
 //!
-//! Only damage that a reader can detect is injected. The file formats cannot detect these cases, for legacy replicas or for ours: the last
-//! record of a log is gone; the header of a checkpoint, which has no checksum, is changed; an older Prepare replaces a Prepare; the
-//! previous vote replaces the last vote of a log (a Prepare after it may be for a decree that was not accepted yet).
+//! Only damage that a reader can detect is injected. The file formats cannot detect these cases, for legacy
+//! replicas or for ours: the last record of a log is gone; the header of a checkpoint, which has no checksum,
+//! is changed; an older Prepare replaces a Prepare; the previous vote replaces the last vote of a log (a
+//! Prepare after it may be for a decree that was not accepted yet).
 
 use std::path::Path;
 
@@ -52,7 +53,8 @@ struct Target {
     vote: Option<u64>,
 }
 
-/// Zeroes some of the pages that have survived after `synced`, but never the last one. Returns whether it has zeroed any.
+/// Zeroes some of the pages that have survived after `synced`, but never the last one. Returns whether it has
+/// zeroed any.
 pub(super) fn tear(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
     let first = synced.next_multiple_of(PAGE_SIZE);
     let mut torn = false;
@@ -170,7 +172,8 @@ impl SimDisk {
                 } else {
                     let other = &targets[rng.index(targets.len())];
                     let page = state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?;
-                    // Another vote for the same decree would look like a superseded vote, so no reader could detect it.
+                    // Another vote for the same decree would look like a superseded vote, so no reader could
+                    // detect it.
                     (other.vote != target.vote).then(|| page.to_vec())?
                 };
                 (offset, good, bad)
@@ -187,8 +190,8 @@ impl SimDisk {
         Some(text)
     }
 
-    /// An operator cuts off the bytes after the last good record of each log, which keep a legacy replica from starting. Returns
-    /// whether there were any [HARD-33] [HARD-367].
+    /// An operator cuts off the bytes after the last good record of each log, which keep a legacy replica
+    /// from starting. Returns whether there were any [HARD-33] [HARD-367].
     pub(crate) fn cut_remains(&self) -> bool {
         let state = &mut *self.state();
         let mut cut = false;
@@ -263,7 +266,8 @@ impl SimDisk {
         });
     }
 
-    /// Undoes the damage in the files that are still in use. Returns false if a damaged file is gone or set aside.
+    /// Undoes the damage in the files that are still in use. Returns false if a damaged file is gone or set
+    /// aside.
     pub(crate) fn repair(&self) -> bool {
         let state = &mut *self.state();
         let mut is_whole = true;

@@ -4,7 +4,8 @@ use super::SimDisk;
 use rsl_core_protocol::format::{FileName, LogScanner, Record};
 
 impl SimDisk {
-    /// One line for each file. The line of a log lists its intact records, each after the number of its first page.
+    /// One line for each file. The line of a log lists its intact records, each after the number of its first
+    /// page.
     pub(crate) fn describe(&self) -> Vec<String> {
         let state = self.state();
         let describe = |(path, &file): (&std::path::PathBuf, &usize)| {

@@ -84,7 +84,8 @@ impl SimDisk {
         state.durable_names = state.names.clone();
     }
 
-    /// Deletes the files in `Temp`, as a clean-up job would, and resets the times of logs and checkpoints, as a plain copy would.
+    /// Deletes the files in `Temp`, as a clean-up job would, and resets the times of logs and checkpoints, as
+    /// a plain copy would.
     pub(crate) fn clean(&self, now: Duration) {
         let history = self.paths().into_iter().filter(|path| file_name(path).is_some());
         for path in history {

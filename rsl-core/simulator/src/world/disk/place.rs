@@ -24,7 +24,8 @@ impl DirLock for Lock {
 }
 
 impl SimDisk {
-    /// Renames the member directory, or detaches its volume, which leaves an empty directory. The next start gets the right path.
+    /// Renames the member directory, or detaches its volume, which leaves an empty directory. The next start
+    /// gets the right path.
     pub(crate) fn move_away(&self, is_unmounted: bool) {
         let left = MemDisk::with_directory(Path::new(""));
         left.state().directories.extend(is_unmounted.then(|| DIRECTORY.into()));

@@ -37,7 +37,8 @@ fn power_failures_keep_a_prefix() {
     assert_eq!(seen, (6..=10).collect());
 }
 
-/// Damage hits only synced data, shows in reads, and can be repaired. Holes appear only after the synced data.
+/// Damage hits only synced data, shows in reads, and can be repaired. Holes appear only after the synced
+/// data.
 #[test]
 fn damage_is_seen_and_repaired() {
     let root = Path::new("d");
@@ -91,7 +92,8 @@ fn file_of(disk: &SimDisk) -> Arc<dyn DiskFile> {
     disk.open(Path::new("d/0.log"), OpenMode::Write).unwrap()
 }
 
-/// After a power failure, unsynced names may be gone, the handles of the dead process fail, and its lock is free.
+/// After a power failure, unsynced names may be gone, the handles of the dead process fail, and its lock is
+/// free.
 #[test]
 fn names_and_handles_die() {
     let (mut gone, mut kept) = (0, 0);

@@ -27,7 +27,8 @@ fn execute(machine: &Machine, vote: &Vote) {
 }
 
 impl World<'_> {
-    /// Makes a new set from one node's backup and any node's logs. `None` if there is no backup, or the logs do not reach back to it.
+    /// Makes a new set from one node's backup and any node's logs. `None` if there is no backup, or the logs
+    /// do not reach back to it.
     pub(super) fn make_from_logs(
         &self,
         station: &mut Workstation,
@@ -51,8 +52,8 @@ impl World<'_> {
         }
     }
 
-    /// Makes a backup that the node could have given earlier: one of its checkpoints that holds a state, or else a state that
-    /// results from replaying a part of its logs.
+    /// Makes a backup that the node could have given earlier: one of its checkpoints that holds a state, or
+    /// else a state that results from replaying a part of its logs.
     fn take_earlier_backup(
         &self,
         station: &mut Workstation,
@@ -153,7 +154,8 @@ impl World<'_> {
     }
 }
 
-/// Draws a cut before or inside a vote of a `Replicated`, and lets `machine` execute up to it. `before` is the set's time before the vote.
+/// Draws a cut before or inside a vote of a `Replicated`, and lets `machine` execute up to it. `before` is
+/// the set's time before the vote.
 fn cut_in(vote: &Vote, before: Time, machine: &Machine, station: &mut Workstation) -> Until {
     let time = before.after(vote);
     let count = vote.request_count();

@@ -93,7 +93,8 @@ impl Plan {
 }
 
 impl<'a> World<'a> {
-    /// The world of a new set, whose machines have the directories that the tools have made, and these stores.
+    /// The world of a new set, whose machines have the directories that the tools have made, and these
+    /// stores.
     pub(super) fn world_of_new_set(
         &mut self,
         station: &Workstation,
@@ -130,8 +131,9 @@ impl<'a> World<'a> {
         if self.counts.crashes > self.counts.reloads { Err(fails("a new member stops")) } else { Ok(()) }
     }
 
-    /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns false if the members would have to
-    /// copy a state, because the store of their source is too old or was emptied.
+    /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns
+    /// false if the members would have to copy a state, because the store of their source is too old or was
+    /// emptied.
     pub(super) fn run_until_it_serves(&mut self, source: &Source) -> Result<bool, Violation> {
         let until = self.now + self.plan.patience();
         let proved = source.proved;
@@ -168,8 +170,9 @@ impl<'a> World<'a> {
         Err(fails(format!("it elects no primary: {}", self.describe_nodes())))
     }
 
-    /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that the others never see. That
-    /// member must stop within seconds of executing it, and the others must stay ready [V7-47].
+    /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that
+    /// the others never see. That member must stop within seconds of executing it, and the others must stay
+    /// ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
         let Some(odd) = self.processes().position(|process| process.node.role() != Role::Primary) else {
             return Ok(());
@@ -195,7 +198,8 @@ impl<'a> World<'a> {
             {
                 let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
                 if vote.link().is_some() && forged.is_none() {
-                    // With linked votes, the next vote would not fit the forged one, so the member would never execute it.
+                    // With linked votes, the next vote would not fit the forged one, so the member would
+                    // never execute it.
                     return Ok(());
                 } else if vote.decree() == *forged.get_or_insert(vote.decree().next()) {
                     let content = VoteContent {

@@ -24,9 +24,11 @@ pub(super) struct Data {
     pub(super) alarm: Option<Time>,
     /// The sum of the times at which alarms have rung.
     rung: u64,
-    /// How many transactions an unfinished load still lacks. Only the digest shows this, and the application continues regardless.
+    /// How many transactions an unfinished load still lacks. Only the digest shows this, and the application
+    /// continues regardless.
     missing: u64,
-    /// A command has had a different effect at this member. Only the digest that the members compare shows it.
+    /// A command has had a different effect at this member. Only the digest that the members compare shows
+    /// it.
     pub(super) has_strayed: bool,
     /// A bad build has corrupted the state. Again only that digest shows it.
     pub(super) is_spoiled: bool,
@@ -54,7 +56,8 @@ impl Data {
         self.app.hash.to_le_bytes().to_vec()
     }
 
-    /// Like many applications, this one loses the error of its last write, because it leaves that write to the drop of its buffer.
+    /// Like many applications, this one loses the error of its last write, because it leaves that write to
+    /// the drop of its buffer.
     fn save(&self, build: &Build, into: &mut dyn Write) -> io::Result<()> {
         let into = &mut io::BufWriter::new(into);
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;

@@ -1,5 +1,5 @@
-//! Checks the promises of `write_once`, of idempotency keys, and of the set's time and version. It uses the whole
-//! history, and not the core's table of clients.
+//! Checks the promises of `write_once`, of idempotency keys, and of the set's time and version. It uses the
+//! whole history, and not the core's table of clients.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::checks::checker::Violation;
 
 pub(super) type Check = Result<(), Violation>;
 
-/// Every attempt has its own payload. This fingerprint lets most payloads count as the same command, and a few as a different one.
+/// Every attempt has its own payload. This fingerprint lets most payloads count as the same command, and a
+/// few as a different one.
 pub(super) fn fingerprint(command: &[u8]) -> u64 {
     u64::from(checksum(command).is_multiple_of(8))
 }
@@ -216,7 +217,8 @@ impl Audit {
         }
     }
 
-    /// The answer that a repeat at this position must get, or `None` for a new request. The clients are too few for the set to evict any.
+    /// The answer that a repeat at this position must get, or `None` for a new request. The clients are too
+    /// few for the set to evict any.
     fn due_to_repeat(
         &self,
         (id, fingerprint): (RequestId, u64),

@@ -18,8 +18,8 @@ pub(crate) const STRAY: &[u8; 4] = b"\0ODD";
 /// The error of a digest that is made to fail.
 pub(crate) const FAILED_DIGEST: &str = "this build has no digest of this state";
 
-/// Ends a stray command's difference: after this decree, digests ignore `has_strayed`, which an old checkpoint may still have. It is set
-/// once all members have the same state again.
+/// Ends a stray command's difference: after this decree, digests ignore `has_strayed`, which an old
+/// checkpoint may still have. It is set once all members have the same state again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mended(Arc<AtomicU64>);
 
@@ -37,8 +37,8 @@ impl Mended {
     }
 }
 
-/// What a new build gets wrong. All flaws but `Nothing`, `SavesWhatNobodyLoads` and `FailsToSave` spoil the state, which only the digest
-/// shows.
+/// What a new build gets wrong. All flaws but `Nothing`, `SavesWhatNobodyLoads` and `FailsToSave` spoil the
+/// state, which only the digest shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Nothing,

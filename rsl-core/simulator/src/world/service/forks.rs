@@ -1,5 +1,5 @@
-//! One audit for each history. After a slip the histories may fork, and each branch must still apply a request
-//! at most once.
+//! One audit for each history. After a slip the histories may fork, and each branch must still apply a
+//! request at most once.
 
 use std::collections::BTreeMap;
 

@@ -282,16 +282,16 @@ impl Service {
         self.core.state().application().data.is_spoiled
     }
 
-    /// A digest of the application, the time, the rules and the clients, without `has_strayed` and `is_spoiled`. An empty
-    /// service has the digest of an empty `App`.
+    /// A digest of the application, the time, the rules and the clients, without `has_strayed` and
+    /// `is_spoiled`. An empty service has the digest of an empty `App`.
     pub(crate) fn digest(&self) -> [u64; 4] {
         let state = self.core.state();
         digest(&state.application().data, state.time(), state.rules(), &self.core.clients())
     }
 }
 
-/// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is spoiled
-/// and must not be.
+/// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is
+/// spoiled and must not be.
 pub(crate) fn digest_of_saved(from: &mut dyn Read, may_be_spoiled: bool) -> Option<[u64; 4]> {
     let (rules, clients, time) = load_head(from).ok()?;
     Some(digest(
@@ -303,7 +303,8 @@ pub(crate) fn digest_of_saved(from: &mut dyn Read, may_be_spoiled: bool) -> Opti
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {
-    // A new set raises its version at once, so it differs from the cut that it began with. The audit checks the version at every decree.
+    // A new set raises its version at once, so it differs from the cut that it began with. The audit checks
+    // the version at every decree.
     let rules = &Rules { version: 0, ..rules.clone() };
     let mut digest = data.app.digest();
     if data.numbers() != [0; 4]

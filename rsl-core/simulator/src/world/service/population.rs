@@ -1,6 +1,8 @@
-//! The clients of a service. They turn payloads into requests by the rules of the core, and check what becomes of them.
+//! The clients of a service. They turn payloads into requests by the rules of the core, and check what
+//! becomes of them.
 //!
-//! A repeat has the id of the first request but a different payload, because the history identifies a request by its bytes.
+//! A repeat has the id of the first request but a different payload, because the history identifies a request
+//! by its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,12 +28,14 @@ const CLIENTS: usize = 5;
 pub(super) const KEYS: u64 = 16;
 /// The first keys have a retention of a day, which outlasts every run.
 pub(super) const LASTING_KEYS: u64 = 3;
-/// The slowest wall clock at the beginning of a run, and the most that another clock is ahead of it, in microseconds.
+/// The slowest wall clock at the beginning of a run, and the most that another clock is ahead of it, in
+/// microseconds.
 pub(super) const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
 /// How far a wrong clock is off, in microseconds.
 pub(crate) const YEAR: u64 = 365 * 86_400_000_000;
-/// How far the time of a request may be ahead of the true time. Members extrapolate clock reports with clocks that may run fast.
+/// How far the time of a request may be ahead of the true time. Members extrapolate clock reports with clocks
+/// that may run fast.
 const MAX_AHEAD: u64 = 60_000_000;
 
 /// Whether the library has made this request by itself.
@@ -47,7 +51,8 @@ pub(crate) fn is_of_library(request: &[u8]) -> bool {
     })
 }
 
-/// Completes a request. The core ignores the payload of an alarm or a checkpoint, where it only makes the bytes unique.
+/// Completes a request. The core ignores the payload of an alarm or a checkpoint, where it only makes the
+/// bytes unique.
 pub(crate) fn with_payload(head: &[u8], payload: &[u8]) -> Bytes {
     [head, payload].concat().into()
 }
@@ -99,12 +104,14 @@ pub(crate) struct Population {
     /// The number of each client's newest request.
     numbers: [u64; CLIENTS],
     skews: BTreeMap<usize, u64>,
-    /// The node whose clock may be wrong. `wrong_clock` says whether that clock is ahead, and until when it is wrong.
+    /// The node whose clock may be wrong. `wrong_clock` says whether that clock is ahead, and until when it
+    /// is wrong.
     pub(crate) bad_clock: Option<usize>,
     wrong_clock: (bool, Instant),
     /// Where the mistake of an incident is in the log.
     pub(crate) planted: BTreeSet<Position>,
-    /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the digest.
+    /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the
+    /// digest.
     pub(crate) agreed: BTreeMap<Decree, Decree>,
     /// The records of a spoiled state that decide, in the order of the log.
     pub(crate) spoiled: Vec<DigestRecord>,
@@ -171,8 +178,9 @@ impl Population {
         self.wrong_clock = (ahead, until);
     }
 
-    /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. A command that needs a later
-    /// version of the set is replaced. Returns the time for the request, or `None` if the client has to wait.
+    /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. A
+    /// command that needs a later version of the set is replaced. Returns the time for the request, or `None`
+    /// if the client has to wait.
     pub(crate) fn admit(
         &mut self,
         service: &Service,
@@ -197,7 +205,8 @@ impl Population {
         }
     }
 
-    /// Numbers half of the writes. A client mostly repeats its request until it is applied, and sometimes afterwards.
+    /// Numbers half of the writes. A client mostly repeats its request until it is applied, and sometimes
+    /// afterwards.
     fn choose_id(&mut self) -> Option<RequestId> {
         let client = self.rng.index(2 * CLIENTS);
         let number = self.numbers.get_mut(client)?;
@@ -208,7 +217,8 @@ impl Population {
         Some(RequestId { number: *number - u64::from(is_delayed), ..last })
     }
 
-    /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before and after it expires.
+    /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before
+    /// and after it expires.
     fn choose_key(&mut self, at: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
         let (node, local) = at.member?;
         if !self.rng.chance(300) {
@@ -245,7 +255,8 @@ impl Population {
         with_payload(&head, at.payload)
     }
 
-    /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one takes its place.
+    /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one
+    /// takes its place.
     pub(crate) fn write(&mut self, at: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
         let core = &at.service.core;
@@ -289,7 +300,8 @@ impl Population {
         request
     }
 
-    /// Handles the abort of the request with this token. Returns the time limit of a [`retry`](Self::retry), if the core wants one.
+    /// Handles the abort of the request with this token. Returns the time limit of a [`retry`](Self::retry),
+    /// if the core wants one.
     pub(crate) fn failed(
         &mut self,
         token: u64,

@@ -61,7 +61,8 @@ impl Store {
         database.flush();
     }
 
-    /// Restarts the process without losing unsynced transactions. A failed store works again, and a planned failure stays planned.
+    /// Restarts the process without losing unsynced transactions. A failed store works again, and a planned
+    /// failure stays planned.
     pub(crate) fn restart(&self) {
         if self.has_died() {
             lock(&self.0).fuse = Fuse::Off;
@@ -79,7 +80,8 @@ impl Store {
         Store(Arc::new(Mutex::new(Database { fuse: Fuse::Off, ..lock(&self.0).clone() })))
     }
 
-    /// Lets this many writes succeed. The next write fails, and so does every operation from then until the restart.
+    /// Lets this many writes succeed. The next write fails, and so does every operation from then until the
+    /// restart.
     pub(crate) fn die_after(&self, writes: u64) {
         self.set_fuse(Fuse::Burning(writes));
     }

@@ -1,4 +1,5 @@
-//! A reader of the stream of applied commands. It applies them to its own copy of the state, which must then equal the member's.
+//! A reader of the stream of applied commands. It applies them to its own copy of the state, which must then
+//! equal the member's.
 
 use rsl_core_node::replicated::{Position, Recent};
 
@@ -16,7 +17,8 @@ impl Subscriber {
         Subscriber { next, copy: state.clone() }
     }
 
-    /// Reads nothing, a few commands, or all of them. The state's hash decides, so that the reader draws no random numbers.
+    /// Reads nothing, a few commands, or all of them. The state's hash decides, so that the reader draws no
+    /// random numbers.
     pub(super) fn read(&mut self, recent: &Recent, end: Position, state: &App) {
         let mut wanted = [0, 0, 1, 3, usize::MAX][(state.hash % 5) as usize];
         loop {

@@ -130,7 +130,8 @@ fn a_store_can_die_at_each_write_of_a_load() {
     }
 }
 
-/// The model's `load` takes an error for the end of its stream, and its `save` leaves the flush to a `BufWriter`.
+/// The model's `load` takes an error for the end of its stream, and its `save` leaves the flush to a
+/// `BufWriter`.
 #[test]
 fn a_stream_that_has_failed_fails_the_call_whatever_the_application_returns() {
     struct Broken;

@@ -1,4 +1,5 @@
-//! Three members found a set on a checkpoint. Members 1 and 2 may then be wiped, and copy the checkpoint of another member.
+//! Three members found a set on a checkpoint. Members 1 and 2 may then be wiped, and copy the checkpoint of
+//! another member.
 
 use super::{Harm, Members, Rules, ids, majorities};
 

@@ -13,7 +13,8 @@ enum Quorum {
     AllRecorded,
 }
 
-/// What members 1 and 2 must have heard before they count each other. Founding by a majority is not safe without it.
+/// What members 1 and 2 must have heard before they count each other. Founding by a majority is not safe
+/// without it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Warning {
     None,
@@ -103,7 +104,8 @@ impl Rules for Founding {
                 let member = &mut state.members[id];
                 let begun = stated.held > 0 || stated.heard_begun;
                 let differs = stated.list != member.list;
-                // A member that is refused for its list is still believed when it says that the set has begun.
+                // A member that is refused for its list is still believed when it says that the set has
+                // begun.
                 member.heard_begun |= begun;
                 if differs && self.compares_lists {
                     member.differing |= 1 << other;
@@ -174,7 +176,8 @@ impl Rules for Founding {
     }
 }
 
-/// Member 0 is a set of its own. Members 1 and 2 are started with the intended list before anybody has added them.
+/// Member 0 is a set of its own. Members 1 and 2 are started with the intended list before anybody has added
+/// them.
 const NEWCOMERS: Founding = Founding {
     list_of_first: ALONE,
     quorum: Quorum::Majority,

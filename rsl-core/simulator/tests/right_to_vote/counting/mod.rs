@@ -1,7 +1,7 @@
 //! Small models of the check that a receiver makes before it counts another member, one for each rule.
 //!
-//! The main model has shown that Paxos is safe among sound members of one list. So here a quorum elects and commits in one
-//! step, which leaves room for twins, differing lists and whole-set restores.
+//! The main model has shown that Paxos is safe among sound members of one list. So here a quorum elects and
+//! commits in one step, which leaves room for twins, differing lists and whole-set restores.
 
 mod acquaintance;
 mod checkpoints;

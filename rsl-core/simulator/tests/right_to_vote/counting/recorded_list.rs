@@ -143,7 +143,8 @@ fn a_directory_keeps_to_its_list() {
     RecordedList { exception: Exception::Any, ..THREE }.breaks(Harm::Lost);
 }
 
-/// Two lists that both fit the record need not fit each other, and a record that moves leaves other directories behind.
+/// Two lists that both fit the record need not fit each other, and a record that moves leaves other
+/// directories behind.
 #[test]
 fn lists_whose_majorities_meet_the_recorded_one_give_two_histories() {
     for first in [0b11, 0b111, 0b1111] {

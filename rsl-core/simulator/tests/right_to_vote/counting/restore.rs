@@ -1,7 +1,8 @@
 //! All three members are put back from snapshots of different moments.
 //!
-//! Members 0 and 1 hold at most one old entry. Member 2 holds up to three, so it may be ahead or behind. As in RSL, a secondary
-//! learns that an entry is committed only with the next entry. Comparing prefixes stands for comparing chained hashes.
+//! Members 0 and 1 hold at most one old entry. Member 2 holds up to three, so it may be ahead or behind. As
+//! in RSL, a secondary learns that an entry is committed only with the next entry. Comparing prefixes stands
+//! for comparing chained hashes.
 
 use super::{Harm, Rules};
 
@@ -55,7 +56,8 @@ impl Log {
         self.entries[usize::from(self.held.saturating_sub(1))]
     }
 
-    /// Whether an election may prefer this log. The ballot of an old entry may be above or below that of a new one.
+    /// Whether an election may prefer this log. The ballot of an old entry may be above or below that of a
+    /// new one.
     fn may_beat(&self, other: &Log, keeps_committed: bool) -> bool {
         let by_ballot = self.newest() >= other.newest() || self.newest() == OLD;
         let is_overruled =
@@ -252,14 +254,15 @@ fn histories_must_be_compared_whenever_a_member_is_counted() {
     }
 }
 
-/// Only the primary knows that the first request of the fork is committed. The secondary sees no difference from the stale
-/// member, and gives the request up.
+/// Only the primary knows that the first request of the fork is committed. The secondary sees no difference
+/// from the stale member, and gives the request up.
 #[test]
 fn a_fork_must_be_known_to_a_majority_before_its_first_request() {
     Restore { opens_with_nonce: false, ..REPAIRED }.breaks(Harm::Lost);
 }
 
-/// A ballot from before the restore can be higher than the one under which the fork has committed the same decree.
+/// A ballot from before the restore can be higher than the one under which the fork has committed the same
+/// decree.
 #[test]
 fn an_old_ballot_must_not_replace_a_committed_entry() {
     Restore { keeps_committed: false, ..REPAIRED }.breaks(Harm::Lost);

@@ -1,4 +1,5 @@
-//! Three voters and two non-voting members start, and each directory belongs to one of two sets. Member 2 is down.
+//! Three voters and two non-voting members start, and each directory belongs to one of two sets. Member 2 is
+//! down.
 
 use super::{Harm, Members, Rules, has, ids};
 

@@ -1,5 +1,6 @@
-//! Three members of one history are swapped to this library and back. A legacy program leaves the identity file alone, and its
-//! operator may replace the machine. The next start may or may not notice that it has run.
+//! Three members of one history are swapped to this library and back. A legacy program leaves the identity
+//! file alone, and its operator may replace the machine. The next start may or may not notice that it has
+//! run.
 
 use super::{Harm, Members, Rules, ids, is_majority, majorities};
 

@@ -1,4 +1,5 @@
-//! Member 0 returns on a snapshot, which may end with entries that were never committed. Both others remember its last report.
+//! Member 0 returns on a snapshot, which may end with entries that were never committed. Both others remember
+//! its last report.
 
 use super::{Harm, Members, Rules, has, ids, majorities};
 

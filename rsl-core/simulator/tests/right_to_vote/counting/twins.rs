@@ -9,7 +9,8 @@ const TWIN: usize = 3;
 struct Twins {
     /// The twin is a clone with the same settings, so it states the address of the real member.
     is_clone: bool,
-    /// The receiver believes the stated address. Otherwise it asks the process at that address whether it is the sender.
+    /// The receiver believes the stated address. Otherwise it asks the process at that address whether it is
+    /// the sender.
     believes_address: bool,
     counts_any_process: bool,
     remembers_any_process: bool,
@@ -117,7 +118,8 @@ fn a_clone_is_exposed_only_by_asking_at_the_address() {
     Twins { believes_address: false, ..clone }.holds();
 }
 
-/// Each receiver sees one process that has passed. To the second one, the twin is an old directory that nobody notices.
+/// Each receiver sees one process that has passed. To the second one, the twin is an old directory that
+/// nobody notices.
 #[test]
 fn a_twin_that_takes_over_the_address_is_not_detected() {
     Twins { believes_address: false, address_moves: true, ..DESIGN }.breaks(Harm::Lost);

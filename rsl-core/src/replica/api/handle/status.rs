@@ -20,15 +20,16 @@ impl Replica {
         self.shared().progress.passed()
     }
 
-    /// Whether this replica is primary, as the application sees it. The value becomes true just before `notify_status(true)`. It becomes
-    /// false just before the pending requests are aborted, which precedes `notify_status(false)`. No lease backs this value, so another
-    /// primary may already exist [PROTO-125].
+    /// Whether this replica is primary, as the application sees it. The value becomes true just before
+    /// `notify_status(true)`. It becomes false just before the pending requests are aborted, which precedes
+    /// `notify_status(false)`. No lease backs this value, so another primary may already exist [PROTO-125].
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.shared().request_queue.is_open()
     }
 
-    /// Returns true if the replica is primary, and no notification about an earlier loss of leadership is still pending.
+    /// Returns true if the replica is primary, and no notification about an earlier loss of leadership is
+    /// still pending.
     #[cfg(feature = "replicated")]
     pub(crate) fn is_primary_as_told(&self) -> bool {
         self.shared().is_primary_as_told()
@@ -52,16 +53,16 @@ impl Replica {
         self.shared().is_running() && self.shared().progress.is_pending()
     }
 
-    /// Returns the member that owns the newest accepted ballot, with its effective learn port. That member may no longer be primary
-    /// [API-104].
+    /// Returns the member that owns the newest accepted ballot, with its effective learn port. That member
+    /// may no longer be primary [API-104].
     #[must_use]
     pub fn current_primary(&self) -> Option<Node> {
         let node = self.shared().current_primary.lock().clone()?;
         Some(Node { learn_port: node.effective_learn_port(), ..node })
     }
 
-    /// The member that leads the set, as far as this replica knows: itself, or the primary that it follows. `None` while there
-    /// is an election.
+    /// The member that leads the set, as far as this replica knows: itself, or the primary that it follows.
+    /// `None` while there is an election.
     #[must_use]
     pub fn leader(&self) -> Option<Node> {
         let shared = self.shared();
@@ -72,8 +73,8 @@ impl Replica {
         self.current_primary().filter(|primary| follows && primary.id != shared.node.id)
     }
 
-    /// Returns the configuration as of the last executed decree, and its number. The number is 0 until the set has been
-    /// bootstrapped [API-93].
+    /// Returns the configuration as of the last executed decree, and its number. The number is 0 until the
+    /// set has been bootstrapped [API-93].
     #[must_use]
     pub fn configuration(&self) -> (u32, Arc<MemberSet>) {
         let shared = self.shared();
@@ -83,8 +84,9 @@ impl Replica {
         (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
     }
 
-    /// The identity of the replica set. All members have the same identity, and no other set shares it. Returns `None` until a majority has
-    /// agreed on the identity, which cannot happen while the set has a legacy member [V7-26].
+    /// The identity of the replica set. All members have the same identity, and no other set shares it.
+    /// Returns `None` until a majority has agreed on the identity, which cannot happen while the set has a
+    /// legacy member [V7-26].
     #[must_use]
     pub fn set_identity(&self) -> Option<SetId> {
         *self.shared().set_identity.lock()
@@ -96,7 +98,8 @@ impl Replica {
         &self.node
     }
 
-    /// Returns the engine's status, or `None` if the replica has not started. After the replica has ended, returns its final status.
+    /// Returns the engine's status, or `None` if the replica has not started. After the replica has ended,
+    /// returns its final status.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         match self.shared().life() {
@@ -109,8 +112,8 @@ impl Replica {
         }
     }
 
-    /// On a primary: the health of the peers in the order of the configuration, then of this replica. Empty on other
-    /// replicas [API-28] [HARD-523].
+    /// On a primary: the health of the peers in the order of the configuration, then of this replica. Empty
+    /// on other replicas [API-28] [HARD-523].
     #[must_use]
     pub fn replicas_information(&self) -> Vec<PeerHealth> {
         if !self.shared().is_running() {

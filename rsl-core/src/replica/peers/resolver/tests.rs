@@ -7,8 +7,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A test application that knows the addresses of "known" and "old" and counts calls. While "old" is looked up,
-/// its peer moves to "known".
+/// A test application that knows the addresses of "known" and "old" and counts calls. While "old" is looked
+/// up, its peer moves to "known".
 #[derive(Debug, Default)]
 struct Book(AtomicU32, Arc<Resolver>);
 
@@ -76,7 +76,8 @@ fn the_name_leads() {
     }
 }
 
-/// Each address of a name gets its turn, in whatever order the name server gives them. One that has worked gets a second try.
+/// Each address of a name gets its turn, in whatever order the name server gives them. One that has worked
+/// gets a second try.
 #[test]
 fn the_addresses_of_a_name_are_tried_in_turn() {
     let mut all = [3, 1, 2].map(|last| Ipv4Addr::new(10, 0, 0, last));
@@ -150,8 +151,8 @@ fn a_peer_that_moved_is_found_by_its_name() {
     assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 8))), None, "looked up a moment ago");
 }
 
-/// A host may have several addresses, and its name may resolve to one where no replica listens. A configuration change
-/// keeps the address in use, unless the entry names a new one [HARD-104].
+/// A host may have several addresses, and its name may resolve to one where no replica listens. A
+/// configuration change keeps the address in use, unless the entry names a new one [HARD-104].
 #[test]
 fn a_configuration_change_keeps_an_address_that_works() {
     let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
@@ -167,9 +168,9 @@ fn a_configuration_change_keeps_an_address_that_works() {
     assert_eq!([change(1), change(2)], [Some(ip(7)), Some(ip(2))]);
 }
 
-/// Peers are resolved on a separate thread. A resolved peer is not resolved again until it is requested again,
-/// even if its address has not changed. An unresolved peer is tried again later [PROTO-158] [WIRE-4] [HARD-342]
-/// [HARD-553] [HARD-570] [HARD-571].
+/// Peers are resolved on a separate thread. A resolved peer is not resolved again until it is requested
+/// again, even if its address has not changed. An unresolved peer is tried again
+/// later [PROTO-158] [WIRE-4] [HARD-342] [HARD-553] [HARD-570] [HARD-571].
 #[test]
 fn peers_are_resolved_when_wanted() {
     let mailbox = Arc::new(Mailbox::default());

@@ -6,8 +6,8 @@ pub use self::load::load;
 
 /// The predecessor of [`serde_state!`](crate::serde_state), with the same bytes and the same digest.
 ///
-/// With the Cargo feature `load-in-place`, a load overwrites the saved fields of the factory's object. A saved
-/// value without a field is dropped with an alert.
+/// With the Cargo feature `load-in-place`, a load overwrites the saved fields of the factory's object. A
+/// saved value without a field is dropped with an alert.
 ///
 /// With that feature, which is a default one, a skipped field **keeps the factory's value, even a stale
 /// index**. The exceptions are fields inside an `Option`, a `Box`, a collection or a tuple struct, or beside

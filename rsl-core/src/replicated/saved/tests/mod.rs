@@ -35,7 +35,8 @@ fn overwritten<T: Serialize + DeserializeOwned + Send>(mut fresh: T, bytes: &[u8
     super::load(&mut fresh, &mut &*bytes, &crate::json_calls!()).map(|()| fresh)
 }
 
-/// Checks that a value comes back in the format that it needs, and beside a value that needs CBOR. Returns whether it is saved as JSON.
+/// Checks that a value comes back in the format that it needs, and beside a value that needs CBOR. Returns
+/// whether it is saved as JSON.
 #[track_caller]
 fn works<T: Serialize + DeserializeOwned + Send + Sync + PartialEq + Debug>(value: T) -> bool {
     let alone = vec![value];

@@ -1,9 +1,10 @@
-//! A journal that is damaged or incomplete, and logs that fail or are continued without it. A start finds every committed
-//! record, or refuses.
+//! A journal that is damaged or incomplete, and logs that fail or are continued without it. A start finds
+//! every committed record, or refuses.
 
 use super::*;
 
-/// The disk after a power failure that left nothing of the log, and the last committed decree. The journal has `files` files.
+/// The disk after a power failure that left nothing of the log, and the last committed decree. The journal
+/// has `files` files.
 fn only_in_the_journal(files: u64) -> (MemDisk, u64) {
     let disk = disk();
     let (mut journal, _) = Journal::open(Arc::new(disk.clone()), &journal_path(), 4096).unwrap();
@@ -25,7 +26,8 @@ fn only_in_the_journal(files: u64) -> (MemDisk, u64) {
     (disk.after_power_failure(|_, _| 0), decree)
 }
 
-/// Starts twice, as a supervisor does, each time with and without opening the journal. Returns whether all starts refused.
+/// Starts twice, as a supervisor does, each time with and without opening the journal. Returns whether all
+/// starts refused.
 fn refuses_or_finds(disk: &MemDisk, decree: u64, what: &str) -> bool {
     let mut refused = true;
     for id in [2, 3] {
@@ -73,7 +75,8 @@ fn no_damaged_byte_or_page_loses_a_record_unnoticed() {
     }
 }
 
-/// A start that fails leaves a newer file. The damaged one must not pass for a file that waits to be used again.
+/// A start that fails leaves a newer file. The damaged one must not pass for a file that waits to be used
+/// again.
 #[test]
 fn a_damaged_first_block_is_noticed_after_a_failed_start() {
     for files in [1, 2] {
@@ -118,7 +121,8 @@ fn records_of_another_program_are_kept() {
     }
 }
 
-/// The system reports a failed sync once. Neither the replica nor the journal may believe the next one [HARD-63].
+/// The system reports a failed sync once. Neither the replica nor the journal may believe the next
+/// one [HARD-63].
 #[test]
 fn a_log_that_failed_to_sync_keeps_its_journal() {
     for closes_first in [false, true] {
@@ -154,7 +158,8 @@ fn a_log_is_synced_after_a_failed_write() {
     assert_eq!(last_decree(&disk.after_power_failure(|_, _| 0), 1, None), 1);
 }
 
-/// No step of a change of files leaves a journal that looks damaged, whether the process continues or the power fails.
+/// No step of a change of files leaves a journal that looks damaged, whether the process continues or the
+/// power fails.
 #[test]
 fn a_failed_switch_is_no_damage() {
     for (steps, reuses, kept) in

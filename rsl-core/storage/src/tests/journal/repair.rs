@@ -1,4 +1,5 @@
-//! The repair of a damaged journal: every directory that needed it has all its records, or is marked, or does not open.
+//! The repair of a damaged journal: every directory that needed it has all its records, or is marked, or does
+//! not open.
 
 use super::*;
 use crate::format::Promise;
@@ -118,7 +119,8 @@ fn an_absent_journal_is_not_repaired() {
     assert_eq!(read_promise(&disk, &path("1")).unwrap(), Promise::default());
 }
 
-/// [HARD-395] The journal may have held the first votes of a set, so its directories do not count as new ones afterwards.
+/// [HARD-395] The journal may have held the first votes of a set, so its directories do not count as new ones
+/// afterwards.
 #[test]
 fn a_directory_without_its_journal_has_been_in_use() {
     let disk = after_power_failure();
@@ -127,7 +129,8 @@ fn a_directory_without_its_journal_has_been_in_use() {
     assert_eq!(crate::right_to_vote::progress::read_progress(&disk, &path("1")).unwrap().configuration, 1);
 }
 
-/// [HARD-398] The first record of a log is not in the journal. Without it, the later ones would look like an interrupted write.
+/// [HARD-398] The first record of a log is not in the journal. Without it, the later ones would look like an
+/// interrupted write.
 #[test]
 fn entries_beyond_the_end_of_their_log_show_a_loss() {
     let disk = disk();

@@ -8,14 +8,16 @@ use crate::types::Instant;
 /// The maximum number of log entries that are proposed in the time that one entry takes to commit.
 const MOST_OVERLAPS: u32 = 128;
 
-/// Several log entries may be in flight at once if committing an entry takes this many times as long as a log write.
+/// Several log entries may be in flight at once if committing an entry takes this many times as long as a log
+/// write.
 const NETWORK_BOUND_RATIO: u32 = 3;
 
-/// The minimum interval between log entries, as a multiple of the duration of a log write. Each entry costs every member a sync, and a disk
-/// that is never idle cannot catch up after a stall.
+/// The minimum interval between log entries, as a multiple of the duration of a log write. Each entry costs
+/// every member a sync, and a disk that is never idle cannot catch up after a stall.
 const WRITES_APART: u32 = 2;
 
-/// The primary's measurements of log write times and commit latencies, which determine the interval between log entries.
+/// The primary's measurements of log write times and commit latencies, which determine the interval between
+/// log entries.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The usual duration of a write to the log.
@@ -29,8 +31,8 @@ pub(super) struct Pace {
 impl Pace {
     /// Records how long the log took to write a batch.
     pub(super) fn written(&mut self, took: Duration) {
-        // Cap each sample at twice the average. Otherwise a single disk stall would inflate the average so much that log entries would no
-        // longer overlap.
+        // Cap each sample at twice the average. Otherwise a single disk stall would inflate the average so
+        // much that log entries would no longer overlap.
         self.write =
             if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
     }
@@ -40,11 +42,11 @@ impl Pace {
         self.in_flight.push_back(now);
     }
 
-    /// Records that a log entry was committed, which implies that all earlier entries are committed too. `vote` is the entry's commit
-    /// latency.
+    /// Records that a log entry was committed, which implies that all earlier entries are committed too.
+    /// `vote` is the entry's commit latency.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
-        // Let the latency estimate rise only slowly. Overlapping entries take longer on a busy disk. If that delay were mistaken for a slow
-        // network, the entries would keep overlapping.
+        // Let the latency estimate rise only slowly. Overlapping entries take longer on a busy disk. If that
+        // delay were mistaken for a slow network, the entries would keep overlapping.
         self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
     }
@@ -69,13 +71,14 @@ impl Pace {
         (self.quick_vote / MOST_OVERLAPS).max(WRITES_APART * self.write)
     }
 
-    /// Returns when the next log entry may be proposed. Returns `None` while the oldest entry in flight is overdue. That entry is stuck in
-    /// some queue, and more entries would only lengthen the queue.
+    /// Returns when the next log entry may be proposed. Returns `None` while the oldest entry in flight is
+    /// overdue. That entry is stuck in some queue, and more entries would only lengthen the queue.
     pub(super) fn next_at(&self, now: Instant) -> Option<Instant> {
         let (Some(oldest), Some(newest)) = (self.in_flight.front(), self.in_flight.back()) else {
             return Some(now);
         };
-        // Allow a margin above the usual commit latency. The margin grows with that latency, because a slow network also has more jitter.
+        // Allow a margin above the usual commit latency. The margin grows with that latency, because a slow
+        // network also has more jitter.
         let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
         (now <= *oldest + usual).then(|| *newest + self.interval())
     }

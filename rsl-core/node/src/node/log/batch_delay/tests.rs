@@ -99,8 +99,8 @@ fn others_are_not_kept_waiting() {
     assert!(waited < 50, "{waited}");
 }
 
-/// A configuration change or a request to relinquish is sent with the requests before it, as soon as the vote is
-/// chosen. The same holds for a last decree. After a vote that hung, the wait for clients stays short.
+/// A configuration change or a request to relinquish is sent with the requests before it, as soon as the vote
+/// is chosen. The same holds for a last decree. After a vote that hung, the wait for clients stays short.
 #[test]
 fn what_is_not_a_request_is_not_kept_waiting() {
     for last in 0..3 {
@@ -146,8 +146,9 @@ fn a_single_request_goes_out_at_once() {
     }
 }
 
-/// A vote takes 16 ms, and a log write about half a millisecond. With several votes in flight, requests wait for two writes at most, also
-/// after a stall of the disk. If the disk takes most of the time, they wait for the vote.
+/// A vote takes 16 ms, and a log write about half a millisecond. With several votes in flight, requests wait
+/// for two writes at most, also after a stall of the disk. If the disk takes most of the time, they wait for
+/// the vote.
 #[test]
 fn votes_overlap_where_the_network_is_slow() {
     for (is_pipelining, write, waits) in [(true, 425, 1000), (true, 5000, 16_000), (false, 425, 16_000)] {
@@ -240,7 +241,8 @@ fn far_primary() -> Fixture {
     fixture
 }
 
-/// While the other members stall, requests gather for one vote. Otherwise each of many votes would cost them a sync.
+/// While the other members stall, requests gather for one vote. Otherwise each of many votes would cost them
+/// a sync.
 #[test]
 fn an_overdue_vote_holds_the_next_ones_back() {
     let mut fixture = far_primary();

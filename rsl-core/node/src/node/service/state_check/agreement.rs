@@ -132,8 +132,8 @@ impl Service {
         ))
     }
 
-    /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save one, stores the error, so that
-    /// a caller that waits for a checkpoint can give up.
+    /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save
+    /// one, stores the error, so that a caller that waits for a checkpoint can give up.
     pub(in crate::node::service) fn note_failed_saves(&self, cx: &Context) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let reports = reports.filter(|(_, report)| offers_checkpoints(report));

@@ -1,7 +1,7 @@
 //! Finds the members whose answers or state differ from this replica's [V7-49].
 //!
-//! Only members with the same version of the application are compared. This module reports that states differ, but takes no action. The
-//! digests in the log decide which state is wrong [V7-58].
+//! Only members with the same version of the application are compared. This module reports that states
+//! differ, but takes no action. The digests in the log decide which state is wrong [V7-58].
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,11 @@ type Reports<'a> = BTreeMap<MemberId, &'a ServiceReport>;
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Comparison {
     answers: Differences,
-    /// The range of commands that contains the first differing answer, keyed by the peer's member id and incarnation.
+    /// The range of commands that contains the first differing answer, keyed by the peer's member id and
+    /// incarnation.
     spans: BTreeMap<(MemberId, u64), Span>,
-    /// The members whose state differs. Each value holds the range of decrees in which the states diverged, and the time of detection.
+    /// The members whose state differs. Each value holds the range of decrees in which the states diverged,
+    /// and the time of detection.
     states: BTreeMap<MemberId, (Decrees, Instant)>,
 }
 
@@ -39,8 +41,8 @@ impl Comparison {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
 
-    /// Compares the other members' answer checksums with this replica's. Each exchange of per-command checksums narrows the range that
-    /// contains the first difference.
+    /// Compares the other members' answer checksums with this replica's. Each exchange of per-command
+    /// checksums narrows the range that contains the first difference.
     fn compare_answers(
         &mut self,
         now: Instant,
@@ -63,7 +65,8 @@ impl Comparison {
                 self.spans.get(&key).copied(),
                 applied.command_checksums.narrow(&report.command_checksums),
             ];
-            // Each of these spans contains a difference. Pick the span that ends first, to find the earliest difference.
+            // Each of these spans contains a difference. Pick the span that ends first, to find the earliest
+            // difference.
             let span =
                 known.into_iter().flatten().min_by_key(|(from, to)| (*to, std::cmp::Reverse(*from)))?;
             (!report.answers.is_empty()).then_some((key, span))
@@ -82,8 +85,9 @@ impl Comparison {
         applied.command_checksums.only(span?)
     }
 
-    /// Compares digests with each peer, at the newest decree for which both have a digest. Returns the most serious difference. Returns
-    /// `None` if a majority disagrees with this replica, because the log will soon record the majority's digest.
+    /// Compares digests with each peer, at the newest decree for which both have a digest. Returns the most
+    /// serious difference. Returns `None` if a majority disagrees with this replica, because the log will
+    /// soon record the majority's digest.
     fn compare_states(
         &mut self,
         now: Instant,
@@ -125,8 +129,8 @@ impl Comparison {
 }
 
 impl Service {
-    /// Compares this replica with the other members. Returns the most serious difference between their answers to commands, and the most
-    /// serious difference between their states.
+    /// Compares this replica with the other members. Returns the most serious difference between their
+    /// answers to commands, and the most serious difference between their states.
     pub(crate) fn compare(&mut self, cx: &Context, now: Instant) -> Vec<Finding> {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get() else {
@@ -150,7 +154,8 @@ impl Service {
             stops: cx.settings.stop_if_answers_differ,
             ..Finding::of(Subject::Answers, difference)
         });
-        // A member that was offline may have applied a command that an operator later told the other members to skip [V7-52].
+        // A member that was offline may have applied a command that an operator later told the other members
+        // to skip [V7-52].
         let unskipped =
             skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
         let unskipped =
@@ -177,7 +182,8 @@ mod tests {
         MemberId::from_number(place as u64 + 1)
     }
 
-    /// What the first of three members concludes from their digests after the decrees 10, 20 and so on. 0 is a digest that was left out.
+    /// What the first of three members concludes from their digests after the decrees 10, 20 and so on. 0 is
+    /// a digest that was left out.
     fn judged(digests: [&[u64]; 3], waited: Duration) -> Option<Difference> {
         let node = |place| Node {
             id: id(place),

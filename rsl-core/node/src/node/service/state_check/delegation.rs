@@ -1,4 +1,5 @@
-//! Lets the primary delegate the computation of a slow digest to the secondaries, so that client writes do not wait for the digest [V7-65].
+//! Lets the primary delegate the computation of a slow digest to the secondaries, so that client writes do
+//! not wait for the digest [V7-65].
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,8 @@ use crate::state_check::{Applied, DigestSchedule, MIN_DIGEST_PAUSE, QUICK_DIGEST
 use crate::types::{Decree, Instant, RareBranch};
 use crate::wire::ServiceReport;
 
-/// The time that secondaries get to take a digest and catch up again, as a multiple of their last digest's duration.
+/// The time that secondaries get to take a digest and catch up again, as a multiple of their last digest's
+/// duration.
 const CATCH_UP: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -21,15 +23,15 @@ pub(in crate::node::service) struct Delegation {
     schedule: DigestSchedule,
     /// The decree of the last delegated digest, and when the loop noticed it.
     last: Option<(Decree, Instant)>,
-    /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the log's newest digest at that
-    /// time.
+    /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the
+    /// log's newest digest at that time.
     unrecorded: Option<(Instant, Decree)>,
     /// An operator is waiting for this member to take a digest itself, at some point after this decree.
     ordered_after: Option<Decree>,
     /// Set if this member delegated the digest at this decree, and must now compute a later digest itself.
     owed: Option<Decree>,
-    /// Whether the secondaries are expected to lag because they are computing a digest, as last reported to the engine with
-    /// `Event::ExcusesLag`.
+    /// Whether the secondaries are expected to lag because they are computing a digest, as last reported to
+    /// the engine with `Event::ExcusesLag`.
     excuses_lag: bool,
 }
 
@@ -38,8 +40,8 @@ impl Delegation {
         self.owed
     }
 
-    /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters finish, and lasts for the
-    /// digest's duration multiplied by `times`.
+    /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters
+    /// finish, and lasts for the digest's duration multiplied by `times`.
     pub(in crate::node::service) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
         applied.delegated.is_none() || (applied.unrecorded().is_none() && self.schedule.has_lasted(times))
     }
@@ -51,7 +53,8 @@ impl Delegation {
     }
 }
 
-/// Returns how many voters can at best agree on the digest at `decree`. Voters that have not reported that digest are assumed to agree.
+/// Returns how many voters can at best agree on the digest at `decree`. Voters that have not reported that
+/// digest are assumed to agree.
 fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize {
     let digest_of = |report: &&ServiceReport| {
         report.digests.iter().find(|(at, _)| Some(*at) == decree).map(|(_, digest)| *digest)
@@ -76,7 +79,8 @@ impl Service {
         cx.members.voters().filter_map(|node| self.report_of(node.id)).filter(is_able).collect()
     }
 
-    /// Returns whether this member must compute digests itself, because an operation is waiting for its digest or its state may be wrong.
+    /// Returns whether this member must compute digests itself, because an operation is waiting for its
+    /// digest or its state may be wrong.
     fn needs_own_digest(&self, cx: &Context, applied: &Applied) -> bool {
         let agreement = &applied.agreement;
         let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
@@ -88,8 +92,8 @@ impl Service {
             || agreement.is_disputed()
             || self.comparison.has_differences();
         let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
-        // A member with a state on disk never delegates its digest to the secondaries. New members and backups copy that member's live
-        // state, so the state must be checked.
+        // A member with a state on disk never delegates its digest to the secondaries. New members and
+        // backups copy that member's live state, so the state must be checked.
         cx.state.stored.is_on()
             || is_upgrading
             || has_choice
@@ -98,8 +102,8 @@ impl Service {
             || self.delegation.ordered_after.is_some()
     }
 
-    /// Decides whether this primary delegates the next digest to the secondaries. Also decides whether the primary must compute a digest
-    /// itself after the last delegated one.
+    /// Decides whether this primary delegates the next digest to the secondaries. Also decides whether the
+    /// primary must compute a digest itself after the last delegated one.
     pub(in crate::node::service) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
@@ -112,7 +116,8 @@ impl Service {
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
         let newest = delegates.iter().filter_map(|report| newest_of(report)).max();
-        // Base the pause between digests on the fastest member. Otherwise one stalled member could suspend all digests for a long time.
+        // Base the pause between digests on the fastest member. Otherwise one stalled member could suspend
+        // all digests for a long time.
         let finished = delegates.iter().filter(|report| newest_of(report) == newest);
         let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
         let recorded = applied.agreement.newest();
@@ -125,8 +130,8 @@ impl Service {
         }
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter if another secondary has
-        // finished its digest and is waiting to publish a checkpoint.
+        // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter
+        // if another secondary has finished its digest and is waiting to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));

@@ -1,5 +1,6 @@
-//! Decides which record about earlier decrees the primary writes to the log. A record either holds a digest, or states that the commands of
-//! those decrees no longer have to be checked for unknown fields [V7-58] [V7-53].
+//! Decides which record about earlier decrees the primary writes to the log. A record either holds a digest,
+//! or states that the commands of those decrees no longer have to be checked for unknown
+//! fields [V7-58] [V7-53].
 
 use std::collections::BTreeSet;
 
@@ -33,8 +34,8 @@ impl<'a> Voter<'a> {
         if !state.is_sound {
             return None;
         }
-        // No member runs a build below the version of the set. A record with a lower version would exempt a member whose
-        // `digest_since_version` is left over from a withdrawn build.
+        // No member runs a build below the version of the set. A record with a lower version would exempt a
+        // member whose `digest_since_version` is left over from a withdrawn build.
         let kind = DigestKind { since: kind.since.max(state.set_version), ..kind };
         Some(Voter { kind, build: kind.version.max(state.applied_by), is_chosen: state.is_chosen, digests })
     }
@@ -58,13 +59,14 @@ impl<'a> Voter<'a> {
 struct Voters<'a> {
     sound: Vec<Voter<'a>>,
     majority: usize,
-    /// The application version to assume for connected voters that have not reported theirs yet. This is the set's version, because their
-    /// builds may be that old. `None` if all connected voters have reported.
+    /// The application version to assume for connected voters that have not reported theirs yet. This is the
+    /// set's version, because their builds may be that old. `None` if all connected voters have reported.
     unknown: Option<u32>,
 }
 
 impl Voters<'_> {
-    /// The record for the newest digest that is ready to be written to the log. Only decrees above `after` are considered.
+    /// The record for the newest digest that is ready to be written to the log. Only decrees above `after`
+    /// are considered.
     fn newest_record(&self, after: Decree) -> Option<DigestRecord> {
         let all = self.sound.iter().flat_map(|voter| voter.digests).map(|(decree, _)| *decree);
         let decrees: BTreeSet<Decree> = all.filter(|decree| *decree > after).collect();
@@ -72,7 +74,8 @@ impl Voters<'_> {
         decrees.into_iter().rev().find_map(|decree| match chosen[..] {
             [] => self.agreed(decree).or_else(|| self.objection(decree)),
             [only] => only.record(decree, Basis::Operator),
-            // Operators have marked the states of several members as correct. Write no digest to the log until only one choice remains.
+            // Operators have marked the states of several members as correct. Write no digest to the log
+            // until only one choice remains.
             _ => None,
         })
     }
@@ -82,7 +85,8 @@ impl Voters<'_> {
         self.sound.iter().filter(|voter| voter.has(record)).map(|voter| voter.build).min()
     }
 
-    /// The digest that a majority has at this decree, provided that every running voter with an older build has the same digest.
+    /// The digest that a majority has at this decree, provided that every running voter with an older build
+    /// has the same digest.
     fn agreed(&self, decree: Decree) -> Option<DigestRecord> {
         self.sound.iter().find_map(|candidate| {
             let record = candidate.record(decree, Basis::Majority)?;
@@ -96,9 +100,9 @@ impl Voters<'_> {
         })
     }
 
-    /// Looks for a voter whose digest differs from a digest that only newer builds have computed. If there are such voters, returns the
-    /// digest of the one with the oldest build. Returns `None` until all digests have arrived, because a missing digest might still
-    /// complete a majority.
+    /// Looks for a voter whose digest differs from a digest that only newer builds have computed. If there
+    /// are such voters, returns the digest of the one with the oldest build. Returns `None` until all digests
+    /// have arrived, because a missing digest might still complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
@@ -116,7 +120,8 @@ impl Voters<'_> {
 }
 
 impl Service {
-    /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if any.
+    /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if
+    /// any.
     pub(in crate::node::service) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let own = cx.settings.engine.member;
         let own_state = self.state_report(cx, applied);
@@ -124,9 +129,10 @@ impl Service {
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A new build may remove a field that old commands in the log still contain, and must still be able to replay them. So a
-            // command is no longer checked for unknown fields once a majority has restarted since it was logged. Until then, an unknown
-            // field means that the member's build is outdated.
+            // A new build may remove a field that old commands in the log still contain, and must still be
+            // able to replay them. So a command is no longer checked for unknown fields once a majority has
+            // restarted since it was logged. Until then, an unknown field means that the member's build is
+            // outdated.
             let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
             let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
             starts.sort_unstable();

@@ -1,6 +1,7 @@
 //! Handles a state that contradicts a digest in the log, and an operator's choice of the right state [V7-58].
 //!
-//! A member with such a state still has a correct log, so it keeps voting. It only stops serving, leading and saving.
+//! A member with such a state still has a correct log, so it keeps voting. It only stops serving, leading and
+//! saving.
 
 use std::sync::atomic::Ordering;
 
@@ -15,17 +16,18 @@ use crate::service_data::Basis;
 use crate::state_check::{Difference, Finding, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// How long an operator's choice of this member's state as correct stays in force. The operator's tool renews the choice while it runs, so
-/// the choice expires at most this long after the tool exits.
+/// How long an operator's choice of this member's state as correct stays in force. The operator's tool renews
+/// the choice while it runs, so the choice expires at most this long after the tool exits.
 const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
-/// The minimum pause between two digests while an operator's choice of this member's state as correct is in force.
+/// The minimum pause between two digests while an operator's choice of this member's state as correct is in
+/// force.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Judging {
     asks_again_at: Instant,
-    /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at which that choice expires, and
-    /// the decree after which a digest is needed.
+    /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at
+    /// which that choice expires, and the decree after which a digest is needed.
     choice: Option<(Instant, Decree)>,
     /// Whether the state contradicts a digest in the log, as last reported to the engine.
     is_refuted: bool,
@@ -79,8 +81,8 @@ impl Service {
         Ok(())
     }
 
-    /// Tells the engine and the readers whether the state matches the digests in the log, and carries out an operator's
-    /// choice of the correct state.
+    /// Tells the engine and the readers whether the state matches the digests in the log, and carries out an
+    /// operator's choice of the correct state.
     pub(in crate::node::service) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
         self.judging.choice.take_if(|(until, _)| now >= *until);
         let (verdict, to_save) = {
@@ -100,8 +102,8 @@ impl Service {
             match verdict {
                 Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
                 Some(_) => RareBranch::Disputed.reached(),
-                // The digest mismatch is resolved. Tell the engine again whether it may save, because it stopped saving when a save was
-                // refused during the mismatch.
+                // The digest mismatch is resolved. Tell the engine again whether it may save, because it
+                // stopped saving when a save was refused during the mismatch.
                 None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
             }
         }
@@ -122,11 +124,12 @@ impl Service {
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
-    /// Returns the member to copy the state from. An operator's choice of that member's state as correct must still be in force. The state
-    /// must also have matched a digest at `decree` or later, and this build must be able to load it.
+    /// Returns the member to copy the state from. An operator's choice of that member's state as correct must
+    /// still be in force. The state must also have matched a digest at `decree` or later, and this build must
+    /// be able to load it.
     ///
-    /// A digest that an operator chose in the past is not enough, because a new build may fail to match that digest for an unrelated
-    /// reason.
+    /// A digest that an operator chose in the past is not enough, because a new build may fail to match that
+    /// digest for an unrelated reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {

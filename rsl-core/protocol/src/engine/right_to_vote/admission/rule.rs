@@ -1,4 +1,5 @@
-//! The evidence that lets a replica vote although its data directory may have lost promises or votes [HARD-395].
+//! The evidence that lets a replica vote although its data directory may have lost promises or
+//! votes [HARD-395].
 //!
 //! | evidence | why nothing is missing |
 //! |---|---|
@@ -16,27 +17,30 @@ use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
-/// How long a replica listens for other replicas before it concludes that none is trying to reach it. The members of a running set try to
-/// contact an absent member more often than this.
+/// How long a replica listens for other replicas before it concludes that none is trying to reach it. The
+/// members of a running set try to contact an absent member more often than this.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap between calls does not count in
-/// full, because the process may have been suspended.
+/// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap
+/// between calls does not count in full, because the process may have been suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
-/// The election delays after which a member without a primary invites a replica of an earlier configuration. It needs one to miss the
-/// primary, and then waits two more in `Membership::invite_again`.
+/// The election delays after which a member without a primary invites a replica of an earlier configuration.
+/// It needs one to miss the primary, and then waits two more in `Membership::invite_again`.
 const INVITATION_DELAYS: u32 = 3;
 
-/// Whether and how a set may be founded, given what the listed members have announced and what is recorded in the data directory [V7-54].
+/// Whether and how a set may be founded, given what the listed members have announced and what is recorded in
+/// the data directory [V7-54].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Founding {
     /// A new set may be founded, because no member has reported that it has accepted log entries.
     #[default]
     Open,
-    /// The set is founded only after all founders have replied. This applies in two cases in which no member reports log entries now: a
-    /// member has reported some earlier, or an unresponsive founder is known to have been started.
+    /// The set is founded only after all founders have replied. This applies in two cases in which no member
+    /// reports log entries now: a member has reported some earlier, or an unresponsive founder is known to
+    /// have been started.
     ByAll,
-    /// The new set starts from the given member's directory, which an operator has prepared. No member reports any history.
+    /// The new set starts from the given member's directory, which an operator has prepared. No member
+    /// reports any history.
     From(MemberId),
     /// The set has already been founded: a member has accepted log entries in this configuration.
     Over,
@@ -66,15 +70,16 @@ impl Loss {
         }
     }
 
-    /// Whether a member has been silent for so long that this replica stops waiting for it. `heard_at` is the value of
-    /// `waited` at the member's last answer.
+    /// Whether a member has been silent for so long that this replica stops waiting for it. `heard_at` is the
+    /// value of `waited` at the member's last answer.
     fn is_gone(&self, cx: &Context, heard_at: Duration) -> bool {
         self.waited.saturating_sub(heard_at)
             >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
     }
 
-    /// Whether a member of a later configuration may be running, and has not had the time to invite this replica. This replica cannot ask
-    /// a member that its list lacks. `since` is the value of `waited` at which the wait began.
+    /// Whether a member of a later configuration may be running, and has not had the time to invite this
+    /// replica. This replica cannot ask a member that its list lacks. `since` is the value of `waited` at
+    /// which the wait began.
     fn awaits_invitation(&self, cx: &Context, since: Duration) -> bool {
         let has_stranger = cx.configuration.number <= 1
             && self.callers.keys().any(|member| !cx.configuration.members.contains(*member));
@@ -82,8 +87,9 @@ impl Loss {
             && !self.is_gone(cx, since + INVITATION_DELAYS * cx.settings.election_delay)
     }
 
-    /// Records a reply from `member`. `newest` is the member's newest vote, and is set only if the member is primary. Only the first reply
-    /// of each term is kept, so that this replica has a fixed decree to catch up to.
+    /// Records a reply from `member`. `newest` is the member's newest vote, and is set only if the member is
+    /// primary. Only the first reply of each term is kept, so that this replica has a fixed decree to catch
+    /// up to.
     pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
         match (self.primary, newest) {
             (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
@@ -96,16 +102,16 @@ impl Loss {
         }
     }
 
-    /// Returns true if the primary has committed two new decrees since it replied to this replica. The second of these decrees is newer
-    /// than every vote and Prepare from before this replica lost data. One decree is not enough, because an earlier primary may have
-    /// proposed it.
+    /// Returns true if the primary has committed two new decrees since it replied to this replica. The second
+    /// of these decrees is newer than every vote and Prepare from before this replica lost data. One decree
+    /// is not enough, because an earlier primary may have proposed it.
     fn is_served(&self, cx: &Context) -> bool {
         self.primary
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
-    /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably soon commit the two new
-    /// decrees that `is_served` waits for.
+    /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably
+    /// soon commit the two new decrees that `is_served` waits for.
     fn will_be_served(&self, cx: &Context) -> bool {
         self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
     }
@@ -133,7 +139,8 @@ impl Loss {
         }
     }
 
-    /// Returns when `listen` must be called next, or `None` once this replica has listened long enough for other replicas.
+    /// Returns when `listen` must be called next, or `None` once this replica has listened long enough for
+    /// other replicas.
     pub(super) fn listens_at(&self) -> Option<Instant> {
         let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
         Some(self.listened_at? + left.min(LISTENING_STEP))
@@ -148,19 +155,22 @@ impl Loss {
         cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
     }
 
-    /// Returns true if the local files show that this member was already active in this configuration, or that its log was once longer.
+    /// Returns true if the local files show that this member was already active in this configuration, or
+    /// that its log was once longer.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
         self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
     }
 
-    /// Whether this replica has recovered the newest vote that its damaged log once held. If so, only a promise can still be missing.
+    /// Whether this replica has recovered the newest vote that its damaged log once held. If so, only a
+    /// promise can still be missing.
     pub(super) fn holds_all(&self, cx: &Context) -> bool {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Returns true if, as far as this replica knows, no member has accepted a vote since the initial state. That state is either the start
-    /// of a new configuration or a state prepared by an operator. An idle member whose log ends at a checkpoint can look as if it were in
-    /// the initial state, but it reports explicitly that it has accepted votes.
+    /// Returns true if, as far as this replica knows, no member has accepted a vote since the initial state.
+    /// That state is either the start of a new configuration or a state prepared by an operator. An idle
+    /// member whose log ends at a checkpoint can look as if it were in the initial state, but it reports
+    /// explicitly that it has accepted votes.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &InquiryAnswer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -172,18 +182,19 @@ impl Loss {
             }
             Founding::Over | Founding::ListsDiffer => false,
         };
-        // A sole voter that has been in use before may have served in this configuration too, and nobody else would know.
+        // A sole voter that has been in use before may have served in this configuration too, and nobody else
+        // would know.
         let may_have_served = cx.decides_alone() && self.proved.configuration > 0;
         is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
 
-    /// Returns true if enough founders have replied to start the set. They must form a majority of the voters and a majority of all
-    /// members. If a founder has promised a ballot, that ballot's candidate must have replied with a complete log. If this replica is the
-    /// only voting member, it needs replies from all members. It commits entries alone, so any other member may hold the only surviving
-    /// copy of an entry.
+    /// Returns true if enough founders have replied to start the set. They must form a majority of the voters
+    /// and a majority of all members. If a founder has promised a ballot, that ballot's candidate must have
+    /// replied with a complete log. If this replica is the only voting member, it needs replies from all
+    /// members. It commits entries alone, so any other member may hold the only surviving copy of an entry.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // A promise implies that there was a candidate. Unless that candidate's log is complete, the candidate may have become primary and
-        // then lost its log entries.
+        // A promise implies that there was a candidate. Unless that candidate's log is complete, the
+        // candidate may have become primary and then lost its log entries.
         let is_sound =
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
@@ -197,8 +208,8 @@ impl Loss {
             && self.answers.values().all(|answer| is_harmless(answer.promised))
     }
 
-    /// Returns true if a non-member has recently sent a message. Always false after the first configuration, because messages from former
-    /// members are normal then.
+    /// Returns true if a non-member has recently sent a message. Always false after the first configuration,
+    /// because messages from former members are normal then.
     fn is_called_by_stranger(&self, cx: &Context, silence: Duration) -> bool {
         let is_recent = |at: Instant| cx.now.since(at) < 2 * silence;
         let is_stranger = |member: MemberId| !cx.configuration.members.contains(member);
@@ -221,8 +232,8 @@ impl Admission {
         }
     }
 
-    /// Decides whether this replica may vote again after a possible data loss. Returns the reason why voting is safe, or else the reason
-    /// why the replica must wait.
+    /// Decides whether this replica may vote again after a possible data loss. Returns the reason why voting
+    /// is safe, or else the reason why the replica must wait.
     pub(super) fn judge_loss(
         &self,
         cx: &Context,
@@ -249,7 +260,8 @@ impl Admission {
 }
 
 impl Loss {
-    /// Decides whether this replica's log is complete, based only on the members' replies. This works without a primary.
+    /// Decides whether this replica's log is complete, based only on the members' replies. This works without
+    /// a primary.
     fn judge_answers(
         &self,
         cx: &Context,
@@ -259,8 +271,8 @@ impl Loss {
         let is_silent = |member: &MemberId| !self.answers.contains_key(member);
         let silent: Vec<MemberId> = cx.voters().filter(is_silent).collect();
         let has_all = silent.is_empty() && !self.answers.is_empty();
-        // Once an operator has vouched, the replica does not wait for votes that only a vanished member holds. It never
-        // waits for a vanished non-voting member.
+        // Once an operator has vouched, the replica does not wait for votes that only a vanished member
+        // holds. It never waits for a vanished non-voting member.
         let counts = |(member, answer): &(&MemberId, &InquiryAnswer)| {
             (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
         };
@@ -308,8 +320,8 @@ impl Loss {
         if self.heard_of > cx.configuration.number || self.is_called_by_stranger(cx, circumstances.silence) {
             return Err(Wait::OtherSet);
         }
-        // A non-voting member may be the only one that still has the set's history, so include non-voting members among those whose reply
-        // is missing.
+        // A non-voting member may be the only one that still has the set's history, so include non-voting
+        // members among those whose reply is missing.
         let silent: Vec<MemberId> = cx.peers.keys().copied().filter(is_silent).collect();
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),

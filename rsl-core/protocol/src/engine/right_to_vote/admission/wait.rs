@@ -1,5 +1,5 @@
-//! The conditions that a replica waits for before it may vote, if its directory may have lost data. Each condition has a description for
-//! the operator.
+//! The conditions that a replica waits for before it may vote, if its directory may have lost data. Each
+//! condition has a description for the operator.
 
 use std::fmt;
 
@@ -27,8 +27,8 @@ pub enum Wait {
         /// The members that have not answered.
         silent: Vec<MemberId>,
     },
-    /// Too few members have complete logs. A majority may have lost data, so even the members with complete logs may lack committed
-    /// entries.
+    /// Too few members have complete logs. A majority may have lost data, so even the members with complete
+    /// logs may lack committed entries.
     SoundMembers {
         /// The other members that may have lost data.
         lost: Vec<MemberId>,

@@ -1,19 +1,23 @@
-//! How the members of a set agree on its identity: single-decree Paxos with the ballots of the engine. Its messages are the trailers of
-//! status messages [V7-26].
+//! How the members of a set agree on its identity: single-decree Paxos with the ballots of the engine. Its
+//! messages are the trailers of status messages [V7-26].
 //!
 //! The proposer is a primary, so a majority has promised its ballot. It proceeds as follows:
-//! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a higher one.
-//! 2. It takes the proposal with the highest ballot. If there is none, it takes an identity that a member reports. Failing that, it
-//!    generates a random identity.
-//! 3. It accepts the proposal itself and announces it. A member accepts the proposal if it has promised exactly the proposer's ballot.
+//! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a
+//!    higher one.
+//! 2. It takes the proposal with the highest ballot. If there is none, it takes an identity that a member
+//!    reports. Failing that, it generates a random identity.
+//! 3. It accepts the proposal itself and announces it. A member accepts the proposal if it has promised
+//!    exactly the proposer's ballot.
 //! 4. When a majority has accepted, the identity is settled, and every other member adopts it.
 //!
-//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no request and no change
-//! until a majority has adopted the identity, so no request is acknowledged in a history without an identity. A member without a proposal
-//! remembers any proposal that it learns of, so that it can tell a new member.
+//! Within one configuration this is safe, because two majorities have a member in common. The primary
+//! proposes no request and no change until a majority has adopted the identity, so no request is acknowledged
+//! in a history without an identity. A member without a proposal remembers any proposal that it learns of, so
+//! that it can tell a new member.
 //!
-//! Legacy members accept no proposal and count for no majority. In a set with legacy members, requests do not wait for the identity. The
-//! proposer then waits for all members for a while, so that the identity survives a change of configuration.
+//! Legacy members accept no proposal and count for no majority. In a set with legacy members, requests do not
+//! wait for the identity. The proposer then waits for all members for a while, so that the identity survives
+//! a change of configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,15 +29,16 @@ use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal
 /// The pause after the first status query to the members. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long the member that proposes the set's identity waits for members that do not answer, if the set has legacy members.
+/// How long the member that proposes the set's identity waits for members that do not answer, if the set has
+/// legacy members.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnnouncedClaim {
     pub(super) member: MemberId,
-    /// What the member knows about the set's identity. `None` if the member sends no identity information, as is the case for a legacy
-    /// member.
+    /// What the member knows about the set's identity. `None` if the member sends no identity information, as
+    /// is the case for a legacy member.
     pub(super) claim: Option<SetClaim>,
     pub(super) kind: Kind,
 }
@@ -56,8 +61,8 @@ struct Round {
     since: Instant,
     /// Whether this replica has accepted its own proposal for the set's identity.
     proposed: bool,
-    /// The reply of each member that has promised `ballot`. A reply holds the proposed set identity that the member has accepted, and is
-    /// `None` for a legacy member.
+    /// The reply of each member that has promised `ballot`. A reply holds the proposed set identity that the
+    /// member has accepted, and is `None` for a legacy member.
     answers: BTreeMap<MemberId, Option<SetClaim>>,
 }
 
@@ -76,14 +81,15 @@ pub(super) struct Agreement {
     legacy: BTreeSet<MemberId>,
     /// True if the set's identity was agreed before this replica started, or if a majority has adopted it.
     is_widely_known: bool,
-    /// This replica's attempt to get the members to agree on the set's identity. Set only if this replica is primary.
+    /// This replica's attempt to get the members to agree on the set's identity. Set only if this replica is
+    /// primary.
     round: Option<Round>,
     /// When to send the next status query to the members.
     ask_at: Instant,
     /// The time between the status query at `ask_at` and the next query.
     pause: Duration,
-    /// True if this replica has accepted a proposed set identity or adopted the agreed one, and has yet to tell the member that proposed
-    /// it.
+    /// True if this replica has accepted a proposed set identity or adopted the agreed one, and has yet to
+    /// tell the member that proposed it.
     has_news: bool,
 }
 
@@ -108,7 +114,8 @@ impl Agreement {
         &self.claim
     }
 
-    /// Records that `claim`, this replica's view of the set's identity, has been persisted. The replica announces it from now on.
+    /// Records that `claim`, this replica's view of the set's identity, has been persisted. The replica
+    /// announces it from now on.
     pub(super) fn stored(&mut self, now: Instant, claim: SetClaim) {
         assert!(
             self.claim.settled.is_none() || self.claim.settled == claim.settled,
@@ -132,7 +139,8 @@ impl Agreement {
         }
     }
 
-    /// Restarts the agreement on the set's identity in a new configuration. The answers from the previous configuration no longer count.
+    /// Restarts the agreement on the set's identity in a new configuration. The answers from the previous
+    /// configuration no longer count.
     pub(super) fn enter<'a>(&mut self, others: impl Iterator<Item = &'a Node> + Clone) {
         self.members =
             others.clone().map(|node| (node.id, self.members.get(&node.id).copied().flatten())).collect();
@@ -167,8 +175,8 @@ impl Agreement {
         self.members.contains_key(&member)
     }
 
-    /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns this replica's new view of the set's
-    /// identity, if that view has to be stored.
+    /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns this
+    /// replica's new view of the set's identity, if that view has to be stored.
     pub(super) fn hear(&mut self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
@@ -202,8 +210,8 @@ impl Agreement {
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
-        // If the sender announces no proposal, use the agreed identity that it announces. A member can adopt an identity without ever
-        // seeing the proposal.
+        // If the sender announces no proposal, use the agreed identity that it announces. A member can adopt
+        // an identity without ever seeing the proposal.
         let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
         let proposal = claim.proposal.or(settled)?;
         let known = self.claim.proposal;
@@ -218,8 +226,8 @@ impl Agreement {
         known.is_none().then_some(SetClaim { proposal: Some(heard_of), ..self.claim })
     }
 
-    /// Returns true if this replica can trust the identity `set`, which `member` reports as agreed by its set. A single report is not
-    /// enough by itself, because `member` could belong to another set.
+    /// Returns true if this replica can trust the identity `set`, which `member` reports as agreed by its
+    /// set. A single report is not enough by itself, because `member` could belong to another set.
     fn believes(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
         let accepted = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
         let claims = self.members.values().flatten();
@@ -232,13 +240,14 @@ impl Agreement {
         (self.proposes(view) && self.wants_answers()).then_some(self.ask_at)
     }
 
-    /// Whether this replica proposes the set's identity. It does so while it is primary and its promised ballot is its own.
+    /// Whether this replica proposes the set's identity. It does so while it is primary and its promised
+    /// ballot is its own.
     fn proposes(&self, view: View) -> bool {
         view.leads() && view.promised.member == self.member
     }
 
-    /// Whether to query the members about the set's identity. That is needed until the identity is agreed, and every member that supports
-    /// identities has adopted it.
+    /// Whether to query the members about the set's identity. That is needed until the identity is agreed,
+    /// and every member that supports identities has adopted it.
     fn wants_answers(&self) -> bool {
         self.claim.settled.is_none()
             || self.is_awaited()
@@ -249,8 +258,8 @@ impl Agreement {
     pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
-            // If this replica has just accepted or adopted a set identity, send a status query that tells the proposing member so. That is
-            // faster than waiting for that member's next query.
+            // If this replica has just accepted or adopted a set identity, send a status query that tells the
+            // proposing member so. That is faster than waiting for that member's next query.
             return std::mem::take(&mut self.has_news).then_some(Step::Ask);
         }
         if self.claim.settled.is_none() {
@@ -266,8 +275,8 @@ impl Agreement {
             }
         }
         if self.is_awaited() {
-            // Requests are waiting for the set's identity, so send the next query soon. A long pause may have been scheduled before the
-            // last legacy member left.
+            // Requests are waiting for the set's identity, so send the next query soon. A long pause may have
+            // been scheduled before the last legacy member left.
             self.ask_at = self.ask_at.min(now + FIRST_PAUSE);
         }
         if !self.wants_answers() || now < self.ask_at {
@@ -278,7 +287,8 @@ impl Agreement {
         Some(Step::Ask)
     }
 
-    /// Returns this replica's new view of the set's identity, which must be persisted. Returns `None` until enough members have replied.
+    /// Returns this replica's new view of the set's identity, which must be persisted. Returns `None` until
+    /// enough members have replied.
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
         let proposed = if round.proposed { self.claim.proposal } else { None };

@@ -8,8 +8,8 @@ impl SetIdentity {
     #[must_use]
     pub fn founding(&self) -> Founding {
         let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
-        // Ignore members of another set. A set that is restored from a backup may be founded while members of the old set are still
-        // running.
+        // Ignore members of another set. A set that is restored from a backup may be founded while members of
+        // the old set are still running.
         let stated = stated.filter(|known| self.is_known(known.member));
         if stated.clone().any(|known| known.contradicts(self.list())) {
             Founding::ListsDiffer
@@ -23,7 +23,8 @@ impl SetIdentity {
         }
     }
 
-    /// Returns true if a configured member reports that the set has had log entries, in its own log or in another member's.
+    /// Returns true if a configured member reports that the set has had log entries, in its own log or in
+    /// another member's.
     #[must_use]
     pub fn has_met_history(&self) -> bool {
         self.ports
@@ -32,9 +33,10 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// Returns two bit masks with one bit per member, in order of member id. The first marks the members that this replica has heard from
-    /// since it started. The second marks the members that its peers report having [met](crate::wire::Supplement::met). Only peers with the same member
-    /// list as this replica count.
+    /// Returns two bit masks with one bit per member, in order of member id. The first marks the members that
+    /// this replica has heard from since it started. The second marks the members that its peers report
+    /// having [met](crate::wire::Supplement::met). Only peers with the same member list as this replica
+    /// count.
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let mut heard = 0;

@@ -1,8 +1,10 @@
-//! Tracks which set this replica belongs to, and decides which other replicas may send messages to its engine.
+//! Tracks which set this replica belongs to, and decides which other replicas may send messages to its
+//! engine.
 //!
-//! This state machine runs beside the engine and, like the engine, uses no clock, file or socket. The driver passes it every status message
-//! and invitation (Join message) before the engine gets them, and asks it whether to admit any other message. The driver also attaches this
-//! replica's `Announcement` to every message that can carry one, and performs each `Step`.
+//! This state machine runs beside the engine and, like the engine, uses no clock, file or socket. The driver
+//! passes it every status message and invitation (Join message) before the engine gets them, and asks it
+//! whether to admit any other message. The driver also attaches this replica's `Announcement` to every
+//! message that can carry one, and performs each `Step`.
 
 mod agreement;
 mod founding;
@@ -44,8 +46,9 @@ impl View {
 /// Something that the driver has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write this `SetClaim` to the identity file. Call [`SetIdentity::stored`] when it is on stable storage, or
-    /// [`SetIdentity::not_stored`] if the write fails. No further step is returned until one of the two is called.
+    /// Write this `SetClaim` to the identity file. Call [`SetIdentity::stored`] when it is on stable storage,
+    /// or [`SetIdentity::not_stored`] if the write fails. No further step is returned until one of the two is
+    /// called.
     Store(SetClaim),
     /// Send a StatusQuery to all peers.
     Ask,
@@ -56,8 +59,8 @@ pub enum Step {
 pub enum Sender {
     /// The sender has passed the identity check.
     Member,
-    /// The sender has failed the identity check, but its message is a status query. The query is answered, so that the sender learns why it
-    /// is refused [PROTO-48].
+    /// The sender has failed the identity check, but its message is a status query. The query is answered, so
+    /// that the sender learns why it is refused [PROTO-48].
     Asker,
     /// A sender that has failed the identity check. The message is dropped.
     Stranger,
@@ -77,11 +80,13 @@ pub struct SetIdentity {
     ports: BTreeMap<MemberId, u16>,
     /// The IP addresses of the other members.
     addresses: BTreeMap<MemberId, Ipv4Addr>,
-    /// True if the directory is empty or has lost its set identity. A single member's report is then not enough to adopt an identity.
+    /// True if the directory is empty or has lost its set identity. A single member's report is then not
+    /// enough to adopt an identity.
     is_adrift: bool,
     /// True while this replica is still waiting for replies from the members in its list.
     is_asking_list: bool,
-    /// A new `SetClaim` (this replica's view of the set's identity) that the driver must persist before it performs any other `Step`.
+    /// A new `SetClaim` (this replica's view of the set's identity) that the driver must persist before it
+    /// performs any other `Step`.
     unstored: Option<SetClaim>,
     /// True while the driver is storing this replica's view of the set's identity (`SetClaim`).
     storing: bool,
@@ -90,8 +95,8 @@ pub struct SetIdentity {
 }
 
 impl SetIdentity {
-    /// Creates the identity state of `member`. `announcement` must reflect the contents of the identity file. `seed` determines the set's
-    /// new identity if this replica proposes one.
+    /// Creates the identity state of `member`. `announcement` must reflect the contents of the identity file.
+    /// `seed` determines the set's new identity if this replica proposes one.
     #[must_use]
     pub fn new(member: MemberId, announcement: Announcement, seed: u64) -> SetIdentity {
         SetIdentity {
@@ -129,7 +134,8 @@ impl SetIdentity {
         self.agreement.claim().settled
     }
 
-    /// Whether a primary has to hold back client requests, because a majority does not know the identity of the set yet.
+    /// Whether a primary has to hold back client requests, because a majority does not know the identity of
+    /// the set yet.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.agreement.is_awaited()
@@ -155,49 +161,51 @@ impl SetIdentity {
         self.announcement.supplement = Some(supplement);
     }
 
-    /// Sets whether the directory is empty or has lost its set identity. If so, the replica waits to get the identity from a
-    /// [trusted source](Self::is_source).
+    /// Sets whether the directory is empty or has lost its set identity. If so, the replica waits to get the
+    /// identity from a [trusted source](Self::is_source).
     pub const fn set_adrift(&mut self, yes: bool) {
         self.is_adrift = yes;
     }
 
-    /// Sets whether this replica is still waiting for replies from its configured members. While any of those replies is pending, it does
-    /// not adopt the set's identity from a [source](Self::is_source) that is not in its member list.
+    /// Sets whether this replica is still waiting for replies from its configured members. While any of those
+    /// replies is pending, it does not adopt the set's identity from a [source](Self::is_source) that is not
+    /// in its member list.
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
-    /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted since. This replica must then
-    /// not fetch log entries from a member that has an identity.
+    /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted
+    /// since. This replica must then not fetch log entries from a member that has an identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
     }
 
-    /// Returns the id of a replica that has announced a set identity, together with that identity. Always `None` unless this replica's
-    /// directory is empty or has lost its own identity.
+    /// Returns the id of a replica that has announced a set identity, together with that identity. Always
+    /// `None` unless this replica's directory is empty or has lost its own identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
         if self.is_adrift() { self.sender_filter.with_identity() } else { None }
     }
 
-    /// Whether the set has no identity yet. This is the case if this replica has heard from every member, and no replica has announced an
-    /// identity.
+    /// Whether the set has no identity yet. This is the case if this replica has heard from every member, and
+    /// no replica has announced an identity.
     #[must_use]
     pub fn is_set_nameless(&self) -> bool {
         self.sender_filter.with_identity().is_none()
             && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's set identity. The sender must list this
-    /// replica as a member. In addition, the sender must be inviting this replica or founding a new set, or a majority of the configured
-    /// members must announce the same identity [V7-45].
+    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's set identity.
+    /// The sender must list this replica as a member. In addition, the sender must be inviting this replica
+    /// or founding a new set, or a majority of the configured members must announce the same
+    /// identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
         let lists_me = sender.lists(self.member);
-        // Do not trust a sender whose directory is new or may have lost data. It may have just been restored, while the other members still
-        // continue the old history.
+        // Do not trust a sender whose directory is new or may have lost data. It may have just been restored,
+        // while the other members still continue the old history.
         let is_sound = sender.settled.is_some() && sender.voting_status != Some(VotingStatus::InDoubt);
         match message {
             Message::StatusResponse(_)
@@ -213,8 +221,8 @@ impl SetIdentity {
         }
     }
 
-    /// Returns true if `message` is an invitation (a Join message) that must be ignored because it may come from the wrong set. Always
-    /// false once this replica knows the identity of its set.
+    /// Returns true if `message` is an invitation (a Join message) that must be ignored because it may come
+    /// from the wrong set. Always false once this replica knows the identity of its set.
     #[must_use]
     pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
         let member = message.header().member;
@@ -225,10 +233,10 @@ impl SetIdentity {
             && !self.is_source(from, message)
     }
 
-    /// Returns true if this replica may adopt the set identity of `inviter`, the sender of a Join message. An invitation can come from
-    /// another set that still lists this replica's id and address. So an inviter outside this replica's member list is trusted only after
-    /// the listed members have had time to reply, and only if none of them reports that this replica belongs to a different set than the
-    /// inviter.
+    /// Returns true if this replica may adopt the set identity of `inviter`, the sender of a Join message. An
+    /// invitation can come from another set that still lists this replica's id and address. So an inviter
+    /// outside this replica's member list is trusted only after the listed members have had time to reply,
+    /// and only if none of them reports that this replica belongs to a different set than the inviter.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
         let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
         let objects = |known: &Caller| {
@@ -239,8 +247,9 @@ impl SetIdentity {
             || (has_asked && !listed().flatten().flatten().any(objects))
     }
 
-    /// Returns true if a majority of the other voters have reported the identity `set` from their configured addresses. Legacy members are
-    /// not counted, because they have no identity. If there are no other voters, the non-voting members are counted instead.
+    /// Returns true if a majority of the other voters have reported the identity `set` from their configured
+    /// addresses. Legacy members are not counted, because they have no identity. If there are no other
+    /// voters, the non-voting members are counted instead.
     fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
         let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
         let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
@@ -254,8 +263,9 @@ impl SetIdentity {
         2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
     }
 
-    /// Returns true if a majority of all voters have reported the identity `set` from their configured addresses. At most one identity can
-    /// have such a majority, so two members never adopt each other's identity [V7-48].
+    /// Returns true if a majority of all voters have reported the identity `set` from their configured
+    /// addresses. At most one identity can have such a majority, so two members never adopt each other's
+    /// identity [V7-48].
     #[must_use]
     pub fn is_outvoted_by(&self, set: SetId) -> bool {
         let voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
@@ -269,8 +279,8 @@ impl SetIdentity {
         2 * naming.count() > voters.count() + 1
     }
 
-    /// The id of the data directory that `member` last used at its configured address. `None` unless this process has heard from `member`
-    /// as a member of this set.
+    /// The id of the data directory that `member` last used at its configured address. `None` unless this
+    /// process has heard from `member` as a member of this set.
     #[must_use]
     pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
         let known =
@@ -292,20 +302,22 @@ impl SetIdentity {
         self.ports.contains_key(&member)
     }
 
-    /// Returns what the sending process has announced about itself, for a message sent under the id `member`. Returns `None` if the process
-    /// has announced nothing.
+    /// Returns what the sending process has announced about itself, for a message sent under the id `member`.
+    /// Returns `None` if the process has announced nothing.
     #[must_use]
     pub fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
         self.sender_filter.caller(from, member)
     }
 
-    /// Whether a status message has arrived on the connection of this message, so that its sender has been checked.
+    /// Whether a status message has arrived on the connection of this message, so that its sender has been
+    /// checked.
     #[must_use]
     pub fn has_checked(&self, from: &Origin) -> bool {
         self.sender_filter.has_heard(from.connection)
     }
 
-    /// Forgets what the sender has announced on a connection. The driver calls this for each connection, after its last message.
+    /// Forgets what the sender has announced on a connection. The driver calls this for each connection,
+    /// after its last message.
     pub fn forget_connection(&mut self, connection: ConnectionId) {
         self.sender_filter.forget(connection);
     }
@@ -315,7 +327,8 @@ impl SetIdentity {
         self.sender_filter.connections()
     }
 
-    /// Makes this replica belong to `set`. The caller stores the identity before it writes the first log record.
+    /// Makes this replica belong to `set`. The caller stores the identity before it writes the first log
+    /// record.
     pub fn adopt(&mut self, now: Instant, set: SetId) {
         self.unstored = None;
         self.announcement.claim = SetClaim { settled: Some(set), proposal: None };
@@ -338,7 +351,8 @@ impl SetIdentity {
         self.sender_filter.enter(self.ports.keys().copied().collect());
     }
 
-    /// Records that `member` listens on `rsl_port` instead of its configured port, because its host name resolves to `rsl_port`.
+    /// Records that `member` listens on `rsl_port` instead of its configured port, because its host name
+    /// resolves to `rsl_port`.
     pub fn moved(&mut self, member: MemberId, rsl_port: u16) {
         if let Some(port) = self.ports.get_mut(&member) {
             *port = rsl_port;
@@ -362,7 +376,8 @@ impl SetIdentity {
         self.judge(now, view, from, message, announcement) != Sender::Stranger
     }
 
-    /// Like [`admits`](Self::admits), but also says whether a status query comes from a member or from a refused sender.
+    /// Like [`admits`](Self::admits), but also says whether a status query comes from a member or from a
+    /// refused sender.
     pub fn judge(
         &mut self,
         now: Instant,
@@ -393,7 +408,8 @@ impl SetIdentity {
         let header = message.header();
         let member = header.member;
         let own = self.settled();
-        // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the connection identifies the sender.
+        // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the
+        // connection identifies the sender.
         let asker = match self.caller(from, member) {
             Some(known) if member.is_empty() => known.list.map(|list| (known.member, list.0)),
             _ => None,
@@ -404,7 +420,8 @@ impl SetIdentity {
         if Announcement::fits(message) {
             self.sender_filter.hear(from, member, announcement, address);
         }
-        // Check the address only if the sender is in this replica's configuration, because addresses can change between configurations.
+        // Check the address only if the sender is in this replica's configuration, because addresses can
+        // change between configurations.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
         let address = if stated.unwrap_or(number) == self.configuration { address } else { None };
         if member != self.member {
@@ -418,21 +435,22 @@ impl SetIdentity {
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
             }
-            // Ignore an invitation from another set. Otherwise two members of that set could count as a majority here, if their ids match
-            // members of this set.
+            // Ignore an invitation from another set. Otherwise two members of that set could count as a
+            // majority here, if their ids match members of this set.
             Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),
         };
         if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            // Normally, this replica trusts the set identity that the owner of its promised ballot reports. Ignore that ballot while this
-            // replica belongs to no set, because the owner may have joined another set.
+            // Normally, this replica trusts the set identity that the owner of its promised ballot reports.
+            // Ignore that ballot while this replica belongs to no set, because the owner may have joined
+            // another set.
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
-            // Do not persist an unconfirmed identity while this replica belongs to no set, because a later primary would propose that
-            // identity.
+            // Do not persist an unconfirmed identity while this replica belongs to no set, because a later
+            // primary would propose that identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             if !self.storing {
                 self.unstored = self.unstored.or(heard);
@@ -441,8 +459,8 @@ impl SetIdentity {
         Ok(())
     }
 
-    /// Returns true if the sender runs at the configured address of `member`. The member id alone proves nothing, because a replica of
-    /// another set or a replica on a copied directory may use the same id.
+    /// Returns true if the sender runs at the configured address of `member`. The member id alone proves
+    /// nothing, because a replica of another set or a replica on a copied directory may use the same id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
         let caller = self.caller(from, member).map(|known| (known.incarnation, known.port));
@@ -459,18 +477,19 @@ impl SetIdentity {
         self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
     }
 
-    /// Returns the other members, each with the feature bits that it announced last. The value is 0 for a legacy member, and `None` if this
-    /// replica has not heard from the member.
+    /// Returns the other members, each with the feature bits that it announced last. The value is 0 for a
+    /// legacy member, and `None` if this replica has not heard from the member.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
         let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
         self.ports.keys().map(move |member| (*member, self.sender_filter.member(*member).map(features)))
     }
 
-    /// Whether a primary may start pipelining. All other members must be connected, and must have announced support for protocol version 7.
-    /// `links` are the connections to those members.
+    /// Whether a primary may start pipelining. All other members must be connected, and must have announced
+    /// support for protocol version 7. `links` are the connections to those members.
     #[must_use]
     pub fn may_pipeline(&self, links: &[PeerLink]) -> bool {
-        // An announcement from a closed connection does not count, because the member may have returned to the legacy library since.
+        // An announcement from a closed connection does not count, because the member may have returned to
+        // the legacy library since.
         let is_present = |link: &PeerLink| link.connected && self.sender_filter.is_connected(link.member);
         self.all_have(Announcement::LINKS) && links.iter().all(is_present)
     }
@@ -482,7 +501,8 @@ impl SetIdentity {
         self.sender_filter.is_known(member, self.settled())
     }
 
-    /// Whether `member` has announced the same set identity as this replica. A state on disk may be copied only from such a member.
+    /// Whether `member` has announced the same set identity as this replica. A state on disk may be copied
+    /// only from such a member.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
         self.sender_filter.member(member).flatten().is_some_and(|known| known.settled == self.settled())
@@ -495,7 +515,8 @@ impl SetIdentity {
         due.map(|due| due.max(self.store_after))
     }
 
-    /// The next action for the driver. The driver calls this after every message and every call of the engine, until it returns `None`.
+    /// The next action for the driver. The driver calls this after every message and every call of the
+    /// engine, until it returns `None`.
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
         if self.storing || now < self.store_after {
             return None;
@@ -508,16 +529,16 @@ impl SetIdentity {
     /// Records that `claim` is now on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        // Ignore `claim` if this replica adopted a set identity while `claim` was being written. The adopted identity was persisted later,
-        // and takes precedence.
+        // Ignore `claim` if this replica adopted a set identity while `claim` was being written. The adopted
+        // identity was persisted later, and takes precedence.
         if self.settled().is_none() {
             self.agreement.stored(now, claim);
             self.announcement.claim = claim;
         }
     }
 
-    /// Records that this replica's new view of the set's identity (`SetClaim`) could not be stored. That view has not been announced yet,
-    /// so nothing is lost. A later call of `step` tries again.
+    /// Records that this replica's new view of the set's identity (`SetClaim`) could not be stored. That view
+    /// has not been announced yet, so nothing is lost. A later call of `step` tries again.
     pub fn not_stored(&mut self, now: Instant) {
         self.storing = false;
         self.store_after = now + STORE_PAUSE;

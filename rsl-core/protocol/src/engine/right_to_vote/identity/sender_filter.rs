@@ -1,5 +1,6 @@
-//! Remembers what the process at the other end of each connection has announced, and checks that the process is the member that it claims
-//! to be. The process must belong to this set, run at that member's address, and have the same list of members [V7-27].
+//! Remembers what the process at the other end of each connection has announced, and checks that the process
+//! is the member that it claims to be. The process must belong to this set, run at that member's address, and
+//! have the same list of members [V7-27].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,8 +29,9 @@ pub enum IdentityAlert {
         /// The identity of this replica's set.
         own: SetId,
     },
-    /// This replica's directory belongs to a different set than the directories of its peers. This alert is never raised: a replica cannot
-    /// tell whether it or its peers have the wrong directory, so it reports [`OtherSet`](Self::OtherSet).
+    /// This replica's directory belongs to a different set than the directories of its peers. This alert is
+    /// never raised: a replica cannot tell whether it or its peers have the wrong directory, so it reports
+    /// [`OtherSet`](Self::OtherSet).
     Outsider {
         /// An active member of the other set.
         member: MemberId,
@@ -102,8 +104,8 @@ pub struct Caller {
     pub settled: Option<SetId>,
     /// The identity of the process's directory.
     pub directory: DirectoryId,
-    /// Whether the member may vote, and the generation of its data directory (a counter that exposes stale copies). Early releases do not
-    /// announce this.
+    /// Whether the member may vote, and the generation of its data directory (a counter that exposes stale
+    /// copies). Early releases do not announce this.
     pub voting_status: Option<VotingStatus>,
     /// The part of the announcement that releases before 1.2.0 do not send.
     pub supplement: Option<Supplement>,
@@ -111,7 +113,8 @@ pub struct Caller {
     /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// The process's configuration number, and the hash of its member list. Earlier releases send neither this field nor the next three.
+    /// The process's configuration number, and the hash of its member list. Earlier releases send neither
+    /// this field nor the next three.
     pub(super) list: Option<(u32, ListHash)>,
     pub(super) voted_in: u32,
     pub(super) is_founder: bool,
@@ -149,8 +152,8 @@ impl Caller {
         self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
     }
 
-    /// Returns true if the process has announced the same configuration number as `own`, but a different member list. Protocol versions 1
-    /// and 2 announce no member list.
+    /// Returns true if the process has announced the same configuration number as `own`, but a different
+    /// member list. Protocol versions 1 and 2 announce no member list.
     pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
         self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
             number == own_number && list != own_list && ![list, own_list].contains(&ListHash::default())
@@ -163,7 +166,8 @@ impl Caller {
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
     pub(super) list: Option<(u32, ListHash)>,
-    /// The configured address of the member that the sender names, if the sender is in this replica's configuration.
+    /// The configured address of the member that the sender names, if the sender is in this replica's
+    /// configuration.
     pub(super) address: Option<SocketAddrV4>,
 }
 
@@ -173,26 +177,27 @@ pub(super) struct SenderFilter {
     pub(super) limits: Limits,
     /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
-    /// The remote process on each open connection. `None` if the process sends no identity information, as is the case for a legacy
-    /// replica.
+    /// The remote process on each open connection. `None` if the process sends no identity information, as is
+    /// the case for a legacy replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
-    /// The member id and set identity from the last closed connection that announced an identity. They are kept as evidence that the set
-    /// has an identity.
+    /// The member id and set identity from the last closed connection that announced an identity. They are
+    /// kept as evidence that the set has an identity.
     former_caller: Option<(MemberId, SetId)>,
-    /// For each member id, the last process that sent messages under that id. This is the fallback for connections on which no status
-    /// message has arrived.
+    /// For each member id, the last process that sent messages under that id. This is the fallback for
+    /// connections on which no status message has arrived.
     members: BTreeMap<MemberId, Option<Caller>>,
     /// For each member, the random id of the process that answers at the member's configured address.
     reached: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
-    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and suppresses repeats of that
-    /// alert.
+    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and
+    /// suppresses repeats of that alert.
     alerted: BTreeMap<(MemberId, u8), Instant>,
 }
 
 impl SenderFilter {
-    /// Switches to a configuration whose other members are `peers`, and forgets all replicas outside that configuration.
+    /// Switches to a configuration whose other members are `peers`, and forgets all replicas outside that
+    /// configuration.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.reached.retain(|member, _| peers.contains(member));
@@ -242,8 +247,9 @@ impl SenderFilter {
         }
     }
 
-    /// Returns true if the sending process listens at the member's configured address. Port mapping can make a process announce a different
-    /// port, so this also returns true if the process has replied at the configured address.
+    /// Returns true if the sending process listens at the member's configured address. Port mapping can make
+    /// a process announce a different port, so this also returns true if the process has replied at the
+    /// configured address.
     fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
         let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
         from.direction == Direction::Outbound
@@ -256,7 +262,8 @@ impl SenderFilter {
         self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
     }
 
-    /// The id of a replica that has announced a set identity, and that identity. Members are preferred to other replicas.
+    /// The id of a replica that has announced a set identity, and that identity. Members are preferred to
+    /// other replicas.
     pub(super) fn with_identity(&self) -> Option<(MemberId, SetId)> {
         let mut callers = self.members.values().chain(self.connections.values()).flatten();
         callers.find_map(Caller::identity).or(self.former_caller)
@@ -274,12 +281,14 @@ impl SenderFilter {
         callers.any(|caller| caller.member == member && caller.incarnation == known.incarnation)
     }
 
-    /// The last process that sent messages as `member`. `None` if there was no such process, and `Some(None)` if it sent no announcement.
+    /// The last process that sent messages as `member`. `None` if there was no such process, and `Some(None)`
+    /// if it sent no announcement.
     pub(super) fn member(&self, member: MemberId) -> Option<Option<&Caller>> {
         self.members.get(&member).map(Option::as_ref)
     }
 
-    /// Checks whether a message from `member` may be passed to the engine. If not, returns the reason as an error.
+    /// Checks whether a message from `member` may be passed to the engine. If not, returns the reason as an
+    /// error.
     pub(super) fn check(
         &mut self,
         now: Instant,
@@ -328,7 +337,8 @@ impl SenderFilter {
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
         let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
         let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
-        // Raise no alert for an anonymous query, because it has no member id. The sender's other messages will raise the alert.
+        // Raise no alert for an anonymous query, because it has no member id. The sender's other messages
+        // will raise the alert.
         if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);

@@ -286,9 +286,9 @@ impl Cluster {
     }
 }
 
-/// Messages are lost, repeated and reordered, and members crash, become primary or are replaced. Two members of
-/// a set never settle on different identities, and never take each other for members of another set. Without
-/// faults, all members settle [V7-26].
+/// Messages are lost, repeated and reordered, and members crash, become primary or are replaced. Two members
+/// of a set never settle on different identities, and never take each other for members of another set.
+/// Without faults, all members settle [V7-26].
 #[test]
 fn a_set_settles_on_one_identity() {
     let mut at_once = 0;
@@ -372,8 +372,8 @@ fn members_of_another_set_are_not_heard() {
     }
 }
 
-/// Two standby machines run another set for a drill. They outnumber the members that a voter has heard, and it counts those all the
-/// same [V7-27].
+/// Two standby machines run another set for a drill. They outnumber the members that a voter has heard, and
+/// it counts those all the same [V7-27].
 #[test]
 fn no_member_judges_itself_by_counting_strangers() {
     let mut own = machine(1, settled(1), &[1, 2, 3, 4, 5]);
@@ -407,8 +407,8 @@ fn one_wrong_address_keeps_nobody_out() {
     }
 }
 
-/// Members 4 and 5 were started with the intended list, but nobody has added them. They are a majority of that list, and must not
-/// found a second set [V7-27] [V7-54].
+/// Members 4 and 5 were started with the intended list, but nobody has added them. They are a majority of
+/// that list, and must not found a second set [V7-27] [V7-54].
 #[test]
 fn a_member_with_another_list_prevents_a_founding() {
     let stating = |member, members: &[usize]| {
@@ -504,7 +504,8 @@ fn pipelining_needs_an_announcement_on_an_open_connection() {
     }
 }
 
-/// A directory without an identity must not give its set a new one because the caller that has one hangs up [V7-45].
+/// A directory without an identity must not give its set a new one because the caller that has one hangs
+/// up [V7-45].
 #[test]
 fn the_identity_of_a_caller_outlasts_its_connection() {
     let mut own = machine(1, SetClaim::default(), &[1]);

@@ -29,7 +29,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether enough members of this host's configuration were empty and unaware of any history, so that they could found a set.
+    /// Whether enough members of this host's configuration were empty and unaware of any history, so that
+    /// they could found a set.
     pub(in crate::faults::belonging) fn could_found(&self, host: usize) -> bool {
         let is_unaware =
             |host: &Node| matches!(host.seen.loss, Some((Loss::Empty { has_met_history: false }, _)));
@@ -42,7 +43,8 @@ impl World<'_> {
         if self.plan.node.waits_for_all_founders {
             own.members.voters().all(|node| self.has_host(node.id, is_unaware))
         } else {
-            // A founder waits for each member with which it has been in touch, and one with a history then ends the founding.
+            // A founder waits for each member with which it has been in touch, and one with a history then
+            // ends the founding.
             let is_empty =
                 |other: &usize| matches!(self.nodes[*other].seen.loss, Some((Loss::Empty { .. }, _)));
             own.members.has_majority(|id| {
@@ -59,7 +61,8 @@ impl World<'_> {
                 let is_unaware = |id| witnesses.known.keys().all(|witness| self.id_of(*witness) != id);
                 members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
             }
-            // Only a sole voter's twin goes unnoticed, because any other member sees that the twin has the wrong address.
+            // Only a sole voter's twin goes unnoticed, because any other member sees that the twin has the
+            // wrong address.
             Some((Loss::Copy, _)) => known
                 .seen
                 .configuration
@@ -96,7 +99,8 @@ impl World<'_> {
         } else if account.has_blind_founder || self.could_found(host) {
             Some(Excuse::BlindFounders)
         } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
-            // After a restore all directories are old. Only contact with a member that has the newer requests reveals a fork.
+            // After a restore all directories are old. Only contact with a member that has the newer requests
+            // reveals a fork.
             let has_met =
                 |other: usize| self.is_current(other) && self.contact(host, other) >= TIME_TO_REPORT;
             let has_met = self.first_set().any(has_met)
