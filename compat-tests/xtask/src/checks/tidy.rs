@@ -7,6 +7,7 @@
 //! 4. No file names a directory of somebody's machine.
 //! 5. Relative links between documents lead somewhere.
 //! 6. The version changes when the public surface or a format does.
+//! 7. Comments in Rust are no wider than the code. Tables and code blocks may be.
 
 use std::fmt;
 
@@ -18,6 +19,8 @@ use crate::base::sources::{Source, files, root};
 
 const LONG: usize = 600;
 const TOO_LONG: usize = 1000;
+/// The `max_width` of `rustfmt.toml`. A stable rustfmt does not apply it to comments.
+const WIDTH: usize = 110;
 
 /// Text files that must not name a machine.
 const TEXT: &[&str] = &[
@@ -66,6 +69,7 @@ fn check(sources: &[Source]) -> Result<Vec<Finding>> {
         if source.path.ends_with(".rs") {
             first_line(source, &mut add);
             length(source, &mut add);
+            comment_width(source, &mut add)?;
             layering(source, &mut add)?;
         }
     }
@@ -91,6 +95,35 @@ fn length(source: &Source, add: &mut dyn FnMut(usize, String)) {
     } else if lines > LONG && !justified {
         add(lines, format!("{lines} lines: split the file or say why in a comment `Long file: ...`"));
     }
+}
+
+fn comment_width(source: &Source, add: &mut dyn FnMut(usize, String)) -> Result<()> {
+    let mut is_code_block = false;
+    for (number, line) in (1..).zip(source.text.lines()) {
+        let Some(comment) = line.trim_start().strip_prefix("//") else { continue };
+        let text = comment.trim_start_matches(['/', '!']).trim_start();
+        if text.starts_with("```") {
+            is_code_block = !is_code_block;
+        }
+        let can_wrap = !is_code_block && !text.starts_with('|') && text.contains(' ');
+        if can_wrap && line.chars().count() > WIDTH && !continues_literal(tokens_of(source)?, number) {
+            add(number, format!("wrap the comment at column {WIDTH}"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether this line begins inside a string, such as a program in another language.
+fn continues_literal(tokens: TokenStream, line: usize) -> bool {
+    tokens.into_iter().any(|token| match token {
+        TokenTree::Group(group) => continues_literal(group.stream(), line),
+        TokenTree::Literal(text) => text.span().start().line < line && line <= text.span().end().line,
+        TokenTree::Ident(_) | TokenTree::Punct(_) => false,
+    })
+}
+
+fn tokens_of(source: &Source) -> Result<TokenStream> {
+    source.text.parse().map_err(|error| anyhow::anyhow!("{error}")).context(source.path.clone())
 }
 
 fn machine_paths(source: &Source, add: &mut dyn FnMut(usize, String)) {
@@ -270,9 +303,7 @@ fn layering(source: &Source, add: &mut dyn FnMut(usize, String)) -> Result<()> {
     if is_outside || (layers.is_empty() && stack.is_none()) {
         return Ok(());
     }
-    let tokens: TokenStream =
-        source.text.parse().map_err(|e| anyhow::anyhow!("{e}")).context(source.path.clone())?;
-    for (line, path) in paths_in(tokens) {
+    for (line, path) in paths_in(tokens_of(source)?) {
         let path = resolve(&path, &source.path);
         if let Some(what) = stack.and_then(|stack| stack.objection(&source.path, &path)) {
             add(line, what);
@@ -462,6 +493,17 @@ mod tests {
         let hash = "//! X.\nuse std::collections::HashMap;\n";
         assert_eq!(findings("rsl-core/net/src/peers.rs", hash), [""; 0]);
         assert_eq!(findings("rsl-core/protocol/src/engine/tests/x.rs", hash), [""; 0]);
+    }
+
+    #[test]
+    fn comments_are_no_wider_than_the_code() {
+        let found = |code: String| findings("a.rs", &format!("//! A.\n{code}\n")).len();
+        let full = format!("a {}", "µ".repeat(WIDTH - "// a ".len()));
+        assert_eq!(found(format!("// {full}")), 0);
+        assert_eq!(found(format!(" // {full}")), 1);
+        assert_eq!(found(format!("//! | {full} |")), 0);
+        assert_eq!(found(format!("//! ```\n//! {full}\n//! ```\n//! {full}")), 1);
+        assert_eq!(found(format!("const C: &str = \"\n/// {full}\n\";")), 0);
     }
 
     #[test]
