@@ -16,7 +16,7 @@
 //!
 //! Each ReadIndexQuery has a number, so a late answer cannot count for a later round.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::context::{Context, RESEND_INTERVAL, Role};
@@ -55,6 +55,8 @@ struct Round {
     /// The decree that each member has reported. It is 0 if the reply only confirms that this replica is
     /// still primary.
     answers: BTreeMap<MemberId, Decree>,
+    /// The members in `answers` that have accepted a vote of a later primary.
+    with_successor: BTreeSet<MemberId>,
 }
 
 impl Round {
@@ -132,8 +134,12 @@ impl ReadIndex {
             // A configuration change invalidates the read index query, because the new members may have
             // committed later decrees.
             let is_valid = follows && round.configuration == configuration;
+            // A completed round tells the tool that a primary still leads. The decrees do not show a
+            // successor that has only repeated the last vote [V7-67].
+            let followers = round.answers.len() - round.with_successor.len();
+            let may_be_deposed = cx.role == Role::Primary && followers < others_needed;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
-                Some(decree) if is_valid => {
+                Some(decree) if is_valid && !may_be_deposed => {
                     *found = (*found).max(Some((round.last, decree)));
                     quickest.clear();
                     quickest.extend(round.answers.keys());
@@ -213,6 +219,7 @@ impl ReadIndex {
                 false => Decree::ZERO,
             },
             answers: BTreeMap::new(),
+            with_successor: BTreeSet::new(),
         };
         self.rounds.insert(number, round);
         if first.is_empty() && !cx.decides_alone() {
@@ -242,6 +249,9 @@ impl ReadIndex {
             && cx.is_voter(response.header.member)
             && let Some(round) = self.rounds.get_mut(&number)
         {
+            if response.header.ballot > cx.promised {
+                round.with_successor.insert(response.header.member);
+            }
             let confirms = round.led.is_some_and(|ballot| response.max_ballot <= ballot);
             round
                 .answers

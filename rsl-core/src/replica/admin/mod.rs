@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::engine::Event;
+use crate::engine::{Event, Role};
 use crate::net::admin::{Caller, Requester};
 use crate::node::{Order, Recipient, Wish, WishState, named_by};
 use crate::replica::api::{ChangeRefused, Check, Replica, ReplicaHost};
@@ -236,7 +236,8 @@ impl Administration {
         let (asker, found) = mpsc::channel();
         let is_confirmed = before.is_some()
             && self.replica.ask_for_read(shared::ReadCompletion::Index(asker), CONFIRMATION_TIMEOUT).is_ok()
-            && found.recv_timeout(CONFIRMATION_TIMEOUT).is_ok();
+            && found.recv_timeout(CONFIRMATION_TIMEOUT).is_ok()
+            && self.replica.status().is_some_and(|status| status.role == Role::Primary);
         let description = self.describe()?;
         let ballot = if is_confirmed && term() == before { before.map(|(_, ballot)| ballot) } else { None };
         Some(Leadership { description, ballot })

@@ -29,7 +29,7 @@ fn ask(replica: &mut TestReplica, read: u64) -> Position {
 
 /// The answer of a member whose newest vote has this decree.
 fn answer(replica: &mut TestReplica, question: Position, member: u64, decree: u64) {
-    replica.receive(member, status_response(at(decree, 4, 2), question, member, 0));
+    replica.receive(member, status_response(at(decree, 3, 2), question, member, 0));
 }
 
 /// A read needs the highest decree in the answers of a majority, and waits until it has passed here.
@@ -114,6 +114,17 @@ fn a_primary_first_asks_its_last_majority() {
         assert!(primary.output.reads.is_none());
         answer(&mut primary, question, other, 0);
     }
+}
+
+/// The successor has only repeated the last vote, so the decree in the answer has passed here [V7-67].
+#[test]
+fn a_follower_of_a_successor_does_not_confirm_a_primary() {
+    let mut primary = TestReplica::primary(|_| {});
+    let question = ask(&mut primary, 1);
+    primary.receive(3, status_response(at(5, 9, 2), question, 3, 0));
+    assert_eq!(primary.output.reads.take(), None);
+    answer(&mut primary, question, 2, 5);
+    assert_eq!(primary.output.reads.take(), Some((ReadToken(1), Decree(5))));
 }
 
 /// A member that reports a far too high decree delays no read when the others are a majority.
