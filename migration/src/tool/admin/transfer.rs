@@ -17,8 +17,8 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Make a named member the primary of a running set.
 ///
-/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or
-/// at that member. Exit code 0: it leads; 1: it does not.
+/// Requests wait for up to a second and three round trips, and no replica restarts. It needs the setting
+/// `admin` at the primary or at that member. Exit code 0: it leads; 1: it does not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
