@@ -23,7 +23,7 @@ use crate::service_data::request::Head;
 use crate::service_data::rules::TooOld;
 use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
 use crate::shared::ServiceState;
-use crate::state_check::{MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
+use crate::state_check::{MIN_DIGEST_PAUSE, QUICK_DIGEST};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is
 /// executed.
@@ -389,17 +389,11 @@ impl<A: Application> Core<A> {
         applied.failed_digest = digest.as_ref().err().map(|error| format!("its digest fails: {error}"));
         service.has_news.store(true, Ordering::Relaxed);
         match digest {
-            Ok(digest) => {
-                applied.digests.push_back((due.decree, digest));
-                applied.agreement.take_digest(due.decree, digest);
-            }
+            Ok(digest) => applied.add_digest(due.decree, digest),
             Err(error) => {
                 RareBranch::DigestFailed.reached();
                 tracing::warn!(%error, "the application cannot give a digest of its state");
             }
-        }
-        if applied.digests.len() > MAX_DIGESTS {
-            applied.digests.pop_front();
         }
     }
 

@@ -8,8 +8,12 @@ use crate::service_data::{Rules, Time};
 use crate::types::Decree;
 use crate::wire::Checked;
 
-/// The number of newest digests that a member keeps and reports.
+/// The number of newest digests that a member reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
+
+/// The number of digests before those that it keeps. The primary queues the record of a digest after all
+/// pending requests, so in an overloaded set many later digests are taken before that record is executed.
+const MAX_EARLIER_DIGESTS: usize = 1024;
 
 /// After computing a digest, a member skips optional digests for a while. The pause is the duration of that
 /// computation times this factor.
@@ -38,6 +42,8 @@ pub(crate) struct Applied {
     pub(crate) lacks_answers: bool,
     /// The newest digests.
     pub(crate) digests: VecDeque<(Decree, u64)>,
+    /// The digests before those.
+    pub(crate) earlier_digests: VecDeque<(Decree, u64)>,
     /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is
     /// how long the last digest took.
     pub(crate) digest_count: u64,
@@ -86,7 +92,20 @@ pub(crate) struct Applied {
 impl Applied {
     /// The digest of the state after this decree, if this member has taken it lately.
     pub(crate) fn digest_at(&self, decree: Decree) -> Option<u64> {
-        self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+        let mut kept = self.digests.iter().chain(&self.earlier_digests);
+        kept.find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+    }
+
+    /// Keeps a new digest, and compares it with the log's if that is known already.
+    pub(crate) fn add_digest(&mut self, decree: Decree, digest: u64) {
+        self.digests.push_back((decree, digest));
+        self.agreement.take_digest(decree, digest);
+        if self.digests.len() > MAX_DIGESTS {
+            self.earlier_digests.extend(self.digests.pop_front());
+        }
+        if self.earlier_digests.len() > MAX_EARLIER_DIGESTS {
+            self.earlier_digests.pop_front();
+        }
     }
 
     /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application
@@ -131,5 +150,22 @@ impl Applied {
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
         self.command_checksums.restart(decree);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [V7-58]
+    #[test]
+    fn a_digest_is_kept_for_a_record_that_a_backlog_delays() {
+        let mut applied = Applied::default();
+        for decree in 1..=2000 {
+            applied.add_digest(Decree(decree), decree + 7);
+        }
+        assert_eq!(applied.digests.len(), MAX_DIGESTS);
+        assert_eq!(applied.digest_at(Decree(1000)), Some(1007));
+        assert_eq!(applied.digest_at(Decree(900)), None);
     }
 }

@@ -73,6 +73,7 @@ impl<A: Application> Core<A> {
         applied.restart(state.decree);
         // The digests of the replaced state say nothing about the loaded state.
         applied.digests.clear();
+        applied.earlier_digests.clear();
         applied.left_out = Some(applied.checked_at);
         applied.delegated = None;
         applied.last_delegated = None;
