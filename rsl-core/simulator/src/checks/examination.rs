@@ -73,9 +73,9 @@ impl World<'_> {
         let applies = match task {
             Task::BeReady | Task::Read => true,
             Task::Report => status.version.has_primary_cookie(),
-            Task::EndRequests | Task::Forward => {
-                can_be_asked && self.can_forward(node) && status.version.has_primary_cookie()
-            }
+            // A primary has a backlog even if it cannot forward, and the next task would wait for it.
+            Task::EndRequests => can_be_asked && status.version.has_primary_cookie(),
+            Task::Forward => can_be_asked && self.can_forward(node) && status.version.has_primary_cookie(),
             Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
         };
         Some(applies && !is_excused && nodes_of(&status.state_members).contains(&node))
