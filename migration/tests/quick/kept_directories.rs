@@ -7,6 +7,7 @@ use std::process::Command;
 
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
+use rsl_core::format::Record;
 use rsl_core::storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
 use test_support::until_ok;
@@ -262,6 +263,22 @@ fn a_directory_whose_wish_has_added_a_member_opens() {
     let listed = Command::new(RSL).args(["member", "list", "--json", &member]).output();
     let listed: Value = serde_json::from_slice(&listed.unwrap().stdout).unwrap();
     assert_eq!(listed["members"].as_array().unwrap().len(), 1, "{listed}");
+}
+
+/// The wish still says that the second voter was a standby, so a cancellation can take its vote back.
+#[test]
+fn a_directory_with_an_early_vote_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("early-vote", base.path());
+    inspected(&dir);
+    let last_change = bytes::Bytes::from(fs::read(dir.join("0.log")).unwrap()).slice(11264..11776);
+    let Record::Vote(vote) = Record::decode_own(&last_change).unwrap() else { panic!("it is no vote") };
+    let members = vote.reconfiguration().unwrap();
+    assert_eq!(members.voters().count(), 2);
+    let before = members.before_wish(4).unwrap();
+    assert_eq!((before.nodes.len(), before.voters().count()), (2, 1));
+    let mut set = start(dir, base.path(), &["101"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "d9323e199a9b451b");
 }
 
 /// After a power failure, the newest records are only in the journal. The replica finds it without
