@@ -34,11 +34,12 @@ fn prompt_heartbeats(from: u64, to: u64, kind: Kind) -> Arrives {
     if late_heartbeats(from, to, kind) == Never { Never } else { AtOnce }
 }
 
-/// Member 1 hears that member 3 wants to take over, and ends both leases at once. The responses of member 2
-/// are late.
+/// Member 1 hears that member 3 wants to take over and has caught up, and ends both leases at once. The
+/// responses of member 2 are late.
 fn late_responses(from: u64, to: u64, kind: Kind) -> Arrives {
     match (from, to, kind) {
-        (2.., 2.., _) | (1, _, Kind::Heartbeat) | (3, 1, Kind::TransferRequest) => AtOnce,
+        (2.., 2.., _) | (1, _, Kind::Heartbeat) => AtOnce,
+        (3, 1, Kind::TransferRequest | Kind::HeartbeatResponse) => AtOnce,
         (2, 1, Kind::HeartbeatResponse) => Whenever,
         _ => Never,
     }
