@@ -156,6 +156,15 @@ impl Service {
             ));
         }
         match cx.state.service.repairs.lock().pending {
+            // The source was upgraded after the order.
+            Some(Repair::TakeState(source))
+                if cx.state.progress.lacks_state() && !self.can_load_state_of(cx, source) =>
+            {
+                Some(format!(
+                    "it has to copy the state of member {source}, which runs a newer build: upgrade this member too, or roll \
+                     that one back (see docs/SERVICES.md#upgrade-your-service)"
+                ))
+            }
             Some(Repair::TakeState(source)) if cx.state.progress.lacks_state() => Some(format!(
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
