@@ -187,6 +187,9 @@ impl World<'_> {
                     let until = self.now + self.plan.patience();
                     let decree = self.checker.history.last_chosen();
                     self.phase = Phase::Convergence { until, decree };
+                } else if self.now > until && self.is_newest_entry_only_on_damaged_disks() {
+                    self.excuse(Excuse::NoMajority, "liveness");
+                    self.phase = Phase::Done;
                 } else if self.now > until {
                     return Err(self.stuck("no request is acknowledged", self.plan.patience()));
                 }

@@ -117,6 +117,16 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
+    /// Whether the members with undamaged files are no majority, and all lack the newest entry. A member
+    /// whose file goes bad while it runs keeps its position, but may be unable to send that entry.
+    pub(crate) fn is_newest_entry_only_on_damaged_disks(&self) -> bool {
+        let is_whole = |node: usize| !self.nodes[node].disk.has_damaged_file();
+        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted.decree);
+        let nodes = 0..self.nodes.len();
+        let newest_whole = nodes.clone().filter(|node| is_whole(*node)).filter_map(accepted).max();
+        !self.has_majority(is_whole) && newest_whole < nodes.filter_map(accepted).max()
+    }
+
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run
     /// and every majority includes an intact one.
     pub(crate) fn must_serve(&self) -> bool {
