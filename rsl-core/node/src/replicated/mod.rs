@@ -7,7 +7,7 @@
 //! | `state` | the application with its time and position; when a store is synced |
 //! | `batch` | which requests of a decree reach the application |
 //! | `state_check/` | the checksums of the answers, and whether loading a checkpoint restores the state |
-//! | `unknown_values` | what the operator hears of a saved value that this build does not know |
+//! | `unknown_values` | the alert for a saved value that this build does not know |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
 //! | `alarm` | when the leader submits a request that only carries a time |

@@ -100,7 +100,7 @@ impl Leading {
         }
         if offer.is_some() || lists.has_wish {
             report.obstacle = Some(match self.take_step(cx, poll, offer, due_since) {
-                // The operator needs to hear of the failures, and not of the next attempt.
+                // The operator needs to see the failures, and not the next attempt.
                 Obstacle::Changing if !self.attempts.failed.is_empty() => {
                     Obstacle::NoSuccessor(self.attempts.failed.clone())
                 }
