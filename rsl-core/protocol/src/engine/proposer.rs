@@ -65,8 +65,9 @@ pub(super) struct Proposer {
     outstanding: VecDeque<Outstanding>,
     /// The votes that this primary has not proposed yet.
     queue: Queue,
+    /// The forwarded batches that this primary has accepted in this term, so that it queues none twice.
     taken: Taken,
-    /// Where the newest batches that each member has forwarded in this term are in the log.
+    /// For each member, the log positions of the newest batches that it has forwarded in this term.
     placements: BTreeMap<MemberId, VecDeque<Placement>>,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
     relinquishing: bool,
@@ -146,10 +147,15 @@ impl Proposer {
         self.is_slowed = yes;
     }
 
-    /// Returns the time since which this primary has been waiting without progress. While it waits for a vote
-    /// in flight, any commit or the ongoing transmission of a large message counts as progress. The primary
-    /// also counts as waiting while queued requests need the set's identity to be persisted, because a hung
-    /// disk never completes that write.
+    /// Returns since when this primary has been waiting without progress, or `None` if it waits for nothing.
+    /// After `majority_timeout`, it counts as stalled and lets the others elect a successor. The only voter
+    /// of a set has no successor, so it always gets `None`.
+    ///
+    /// There are two waits, and the first takes precedence:
+    ///
+    /// 1. Queued votes wait until the set's identity is on disk. A hung disk never completes that write.
+    /// 2. The oldest vote in flight waits for a majority. This wait starts again whenever an earlier vote is
+    ///    committed or a part of a large message is transmitted, so that a slow link is not a stall.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity =
             if self.has_queued_votes() && !cx.decides_alone() { self.awaits_identity } else { None };
