@@ -65,7 +65,8 @@ pub(crate) fn measure(
     let pad = format!("pad {}", mib << 20);
     let padded = cluster.control(primary).and_then(|control| control.ask(&pad, ANSWER)).map_err(text)?;
     let at = padded["seq"].as_u64().ok_or("the host's answer to `pad` has no decree")?;
-    let (begun, done) = (AtomicBool::new(false), AtomicBool::new(false));
+    let begun = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     let mut during = Vec::new();
     let watched = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {

@@ -271,9 +271,9 @@ impl Bench {
             if let Some(network) = &mut network {
                 real = Member::on_loopback(member.id.clone(), leases[2 * count + place].first());
                 network.add(member, &real).map_err(text)?;
-                members
-                    .iter()
-                    .for_each(|other| network.set(&member.id, &other.id, |link| link.delay = delay));
+                for other in &members {
+                    network.set(&member.id, &other.id, |link| link.delay = delay);
+                }
             }
             Ok(HostSettings {
                 member: real,

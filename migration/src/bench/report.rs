@@ -30,7 +30,9 @@ pub(crate) fn print(results: &[Measured], as_json: bool) {
 }
 
 fn json(result: &Measured) -> Value {
-    let (setting, sample, raw) = (result.setting, result.median(), result.raw);
+    let setting = result.setting;
+    let sample = result.median();
+    let raw = result.raw;
     let mut value = json!({
         "host": setting.host,
         "inflight": setting.inflight,
@@ -129,7 +131,8 @@ fn latencies(results: &[Measured]) -> comfy_table::Table {
         "bytes/raw",
     ]);
     for result in results {
-        let (sample, raw) = (result.median(), result.raw);
+        let sample = result.median();
+        let raw = result.raw;
         table.add_row([
             (result.setting.host + 1).to_string(),
             load(result),
@@ -171,7 +174,8 @@ fn checkpoints(results: &[Measured]) -> comfy_table::Table {
     ]);
     for result in results {
         let Some(checkpoint) = &result.checkpoint else { continue };
-        let (before, median) = (checkpoint.before, checkpoint.median());
+        let before = checkpoint.before;
+        let median = checkpoint.median();
         let memory = |kib: Option<u64>| kib.map_or_else(String::new, |kib| (kib / 1024).to_string());
         table.add_row([
             (result.setting.host + 1).to_string(),

@@ -73,7 +73,9 @@ fn gather(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
     for member in members.iter_mut() {
         let numbers = member.numbers()?;
         totals.resize(numbers.len(), 0.0);
-        totals.iter_mut().zip(numbers).for_each(|(total, number)| *total += number);
+        for (total, number) in totals.iter_mut().zip(numbers) {
+            *total += number;
+        }
     }
     members.iter_mut().try_for_each(Member::proceed)?;
     Ok(totals)
@@ -107,7 +109,8 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
         std::thread::sleep(Duration::from_millis(100));
     }
     let again = killed.elapsed().as_secs_f64();
-    let (count, processes) = (f64::from(sets), f64::from(MEMBERS));
+    let count = f64::from(sets);
+    let processes = f64::from(MEMBERS);
     let processor_us = 1e6 * busy / requests.max(1.0);
     if args.json {
         output::print_line(json!({
@@ -217,18 +220,25 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
     };
     next(String::new());
     std::thread::sleep(SETTLING);
-    let (period, before) = (Duration::from_secs(args.seconds), processor_time()?);
+    let period = Duration::from_secs(args.seconds);
+    let before = processor_time()?;
     std::thread::sleep(period);
     let idle = processor_time()? - before;
     clients.store(true, Ordering::Relaxed);
-    machines.iter().for_each(|machine| machine.submit());
+    for machine in &machines {
+        machine.submit();
+    }
     let acknowledged =
         || machines.iter().map(|machine| machine.acknowledged.load(Ordering::Relaxed)).sum::<u64>();
-    let (from, begun, before) = (acknowledged(), Instant::now(), processor_time()?);
+    let from = acknowledged();
+    let begun = Instant::now();
+    let before = processor_time()?;
     std::thread::sleep(period);
     let requests = acknowledged() - from;
-    let (busy, took) = (processor_time()? - before, begun.elapsed().as_secs_f64());
-    let (memory, threads) = (status("VmRSS:")? / 1024.0, status("Threads:")?);
+    let busy = processor_time()? - before;
+    let took = begun.elapsed().as_secs_f64();
+    let memory = status("VmRSS:")? / 1024.0;
+    let threads = status("Threads:")?;
     let mut continues = next(format!(
         "{} {} {} {memory} {threads}",
         idle / period.as_secs_f64(),

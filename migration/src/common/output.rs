@@ -117,7 +117,9 @@ fn patiently<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 /// Prints several lines, such as a table, to standard output. The caller must escape line breaks in
 /// the values that it embeds.
 pub fn print(text: impl Display) {
-    text.to_string().lines().for_each(print_line);
+    for line in text.to_string().lines() {
+        print_line(line);
+    }
 }
 
 /// Prints a line to standard output.

@@ -19,7 +19,13 @@ fn install(mut stop: impl FnMut() + Send + 'static) -> io::Result<()> {
 
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM])?;
     let thread = std::thread::Builder::new().name("signals".to_owned());
-    thread.spawn(move || signals.forever().for_each(|_| stop())).map(drop)
+    thread
+        .spawn(move || {
+            for _ in signals.forever() {
+                stop();
+            }
+        })
+        .map(drop)
 }
 
 #[cfg(not(unix))]

@@ -61,9 +61,9 @@ impl TlsArgs {
     }
 
     fn apply_after(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
-        unknown_variables()
-            .iter()
-            .for_each(|warning| output::print_error(format_args!("warning: {warning}")));
+        for warning in unknown_variables() {
+            output::print_error(format_args!("warning: {warning}"));
+        }
         // A script whose variable is not set must not get plain text.
         if let Some((flag, _)) = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty()) {
             return Err(format!("{flag} is empty"));

@@ -41,10 +41,10 @@ impl FromStr for Row {
         let index = field("index")?.parse().map_err(|_| "bad index".to_owned())?;
         let length = number(field("length")?)?;
         let hash = field("hash")?;
-        let hash = u64::from_str_radix(hash, 16)
-            .ok()
-            .filter(|_| hash.len() == 16)
-            .ok_or_else(|| format!("{hash} is no 64-bit hash"))?;
+        let hash = match u64::from_str_radix(hash, 16) {
+            Ok(value) if hash.len() == 16 => value,
+            _ => return Err(format!("{hash} is no 64-bit hash")),
+        };
         let cookie = match field("cookie")? {
             "0" => false,
             "1" => true,

@@ -63,7 +63,8 @@ fn find_among(
     addresses: impl Iterator<Item = SocketAddrV4>,
     timeout: Duration,
 ) -> Option<Result<(SocketAddrV4, Answer), String>> {
-    let ((sender, results), mut errors) = (mpsc::channel(), BTreeMap::new());
+    let (sender, results) = mpsc::channel();
+    let mut errors = BTreeMap::new();
     let mut note = |(place, result): (usize, Result<_, String>)| {
         result.map_err(|error| errors.insert(place, error)).ok()
     };
@@ -86,7 +87,8 @@ fn find_among(
 
 fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
     let query = Message::StatusQuery(header(Decree::ZERO));
-    let ((sender, receiver), first) = (mpsc::channel(), query.clone());
+    let (sender, receiver) = mpsc::channel();
+    let first = query.clone();
     // Nobody waits for it when the next port has answered.
     let asking = std::thread::Builder::new()
         .spawn(move || drop(sender.send(status_announced(given, &first, timeouts(timeout)))));

@@ -109,7 +109,9 @@ impl Args {
         require_directory(&self.dir)?;
         let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
         let mut conversion = Conversion::new(&disk, &self.dir);
-        self.members.iter().for_each(|List(nodes)| warn_about(nodes));
+        if let Some(List(nodes)) = &self.members {
+            warn_about(nodes);
+        }
         conversion.truncate = self.truncate;
         conversion.members = self.members.clone().map(|list| list.0);
         conversion.checkpoint_version = self.checkpoint_version.and_then(ProtocolVersion::from_number);

@@ -156,8 +156,10 @@ fn answer(line: &str) -> Value {
     let name = input.get("name").cloned().unwrap_or_default();
     match decode(input) {
         Ok((message, reencoded)) => {
-            let (fields, named) = (message_fields(&message), Named::from(message));
-            let (kind, reencoded) = (named.kind().to_string(), hex::encode(reencoded));
+            let fields = message_fields(&message);
+            let named = Named::from(message);
+            let kind = named.kind().to_string();
+            let reencoded = hex::encode(reencoded);
             let mut answer = json!({ "name": name, "ok": true, "message": kind, "fields": fields, "reencoded": reencoded });
             if let Some(contents) = contents(&named) {
                 answer["contents"] = contents;

@@ -103,7 +103,9 @@ impl Args {
             }
         };
         let last = best.start().accepted.decree();
-        survivors.iter().for_each(|survivor| warn_about_losses(survivor, last));
+        for survivor in &survivors {
+            warn_about_losses(survivor, last);
+        }
         output::print_line("");
         output::print_line(format_args!("The new set continues from {}.", best.path().display()));
         output::print_line(format_args!(
@@ -170,7 +172,8 @@ fn warn_about_newer_build(survivor: &Survivor) {
 
 /// Warns if a directory shows signs that it once held votes after `last` and has lost them.
 fn warn_about_losses(survivor: &Survivor, last: Decree) {
-    let (path, relearn) = (survivor.path().display(), survivor.start().relearn);
+    let path = survivor.path().display();
+    let relearn = survivor.start().relearn;
     if relearn.and_then(Promise::lost_in).is_some() {
         output::print_line(format_args!(
             "Warning: {path} was learning what it had lost. It may have acknowledged more than it has now."
@@ -196,7 +199,8 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
     let directory = WorkingDir::open(path)?;
-    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), is_host_directory(&directory)?);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
+    let host = is_host_directory(&directory)?;
     examine_survivor(&disk, path, &mut |state| is_usable(state, host))
 }
 

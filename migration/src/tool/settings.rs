@@ -88,7 +88,7 @@ pub(crate) struct Args {}
 
 impl Args {
     pub(crate) fn run(self) -> ExitCode {
-        page().lines().for_each(output::print_line);
+        output::print(page());
         ExitCode::SUCCESS
     }
 }

@@ -88,12 +88,16 @@ impl Args {
             }
             let mut by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for (name, release) in self.replicas.iter().zip(releases) {
-                release.into_iter().for_each(|release| by_release.entry(release).or_default().push(name));
+                if let Some(release) = release {
+                    by_release.entry(release).or_default().push(name);
+                }
             }
             for (release, replicas) in by_release {
                 output::print_line(Escaped(format!("release {release}: {}", replicas.join(", "))));
             }
-            duplicates(named).into_iter().for_each(|line| output::print_line(Escaped(line)));
+            for line in duplicates(named) {
+                output::print_line(Escaped(line));
+            }
             // A replica that is neither primary nor secondary may need the operator, so it gets no
             // reassurance.
             let serves_without_identity = |(response, announcement): &Answer| {
@@ -101,7 +105,9 @@ impl Args {
                     && announcement.is_some_and(|word| word.claim.settled.is_none())
             };
             if answers.iter().flatten().any(serves_without_identity) {
-                NO_IDENTITY.iter().for_each(output::print_line);
+                for line in NO_IDENTITY {
+                    output::print_line(line);
+                }
             }
         }
         if all_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -123,7 +129,8 @@ fn sets<'a>(
 
 /// A line for each two processes that have one member id, unless they belong to different sets.
 fn duplicates<'a>(answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>) -> Vec<String> {
-    let (mut first_of_id, mut lines) = (BTreeMap::new(), Vec::new());
+    let mut first_of_id = BTreeMap::new();
+    let mut lines = Vec::new();
     for (name, answer) in answers {
         let Ok((response, Some(word))) = answer else { continue };
         let member = response.header.member;

@@ -94,7 +94,9 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
 
 /// Warns about members that are probably mistyped.
 pub fn warn_about(nodes: &[Node]) {
-    forms::doubts(nodes).iter().for_each(|doubt| output::print_error(format_args!("warning: {doubt}")));
+    for doubt in forms::doubts(nodes) {
+        output::print_error(format_args!("warning: {doubt}"));
+    }
 }
 
 #[cfg(test)]

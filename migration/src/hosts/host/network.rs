@@ -72,7 +72,8 @@ impl Rules {
     /// Waits until data sent at `sent` may be delivered. Returns the link's rule at that moment, or
     /// `None` if the network is closed.
     pub(super) fn admit(&self, link: &(String, String), sent: Instant) -> Option<Link> {
-        let (mut held, mut delayed) = (false, false);
+        let mut held = false;
+        let mut delayed = false;
         let mut links = self.links.lock();
         while !self.is_closed() {
             let rule = links.get(link).copied().unwrap_or_default();
@@ -117,7 +118,8 @@ impl Network {
                 HostError::Ports(format!("proxy of replica {}: {address}: {error}", real.id))
             })?;
             let target = SocketAddr::from((Ipv4Addr::LOCALHOST, to));
-            let (rules, id) = (Arc::clone(&self.rules), real.id.clone());
+            let rules = Arc::clone(&self.rules);
+            let id = real.id.clone();
             std::thread::spawn(move || proxy::accept(&rules, &listener, kind, &id, target));
             self.listening.push(address);
         }
@@ -194,7 +196,8 @@ mod tests {
             let leases = ports::lease(2).unwrap();
             let [advertised, real] = [0, 1].map(|index| Member::on_loopback("2", leases[index].first()));
             let mut network = Network::default();
-            let (main, learn) = (real.address, real.learn_address());
+            let main = real.address;
+            let learn = real.learn_address();
             network.add(&advertised, &real).unwrap();
             let [real, learn] = [main, learn].map(|address| TcpListener::bind(address).unwrap());
             Fixture { network, advertised, real, learn, _leases: leases }

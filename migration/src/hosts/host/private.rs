@@ -68,7 +68,10 @@ pub fn oldest_log(status: &Value, dir: &Path) -> Option<u64> {
 pub fn newest_primary<T>(hosts: impl IntoIterator<Item = (Value, T)>) -> Option<T> {
     let claims: Vec<(Value, T)> = hosts.into_iter().filter(|(status, _)| office(status).is_some()).collect();
     let lacks_ballot = claims.iter().any(|(status, _)| ballot(status).is_none());
-    let rank = |status: &Value| (status["highestPassed"].as_u64().filter(|_| lacks_ballot), office(status));
+    let rank = |status: &Value| {
+        let chosen = if lacks_ballot { status["highestPassed"].as_u64() } else { None };
+        (chosen, office(status))
+    };
     claims.into_iter().max_by_key(|(status, _)| rank(status)).map(|(_, host)| host)
 }
 

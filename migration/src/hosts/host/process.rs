@@ -148,7 +148,8 @@ impl Host {
         let log_of_errors = log.try_clone().map_err(|source| file_error(&output_path, source))?;
         let members = Member::list(&self.settings.members);
         let self_member = self.settings.member.to_string();
-        let (events, execlog) = (self.settings.events(), self.settings.exec_log());
+        let events = self.settings.events();
+        let execlog = self.settings.exec_log();
         // A host that was stopped may have left a torn line, and the old host would append to it.
         for path in [&events, &execlog] {
             cut_torn_line(path).map_err(|source| file_error(path, source))?;
@@ -174,7 +175,8 @@ impl Host {
         })?;
         let output = Arc::new(Output::default());
         if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-            let (output, of_errors) = (Arc::clone(&output), Arc::clone(&output));
+            let of_errors = Arc::clone(&output);
+            let output = Arc::clone(&output);
             let note = move |line| keep(&mut of_errors.state.lock().errors, line);
             let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, note));
             std::thread::spawn(move || {
@@ -201,7 +203,8 @@ impl Host {
                 return Err(self.not_ready(timeout, output));
             }
         }
-        let (ready, output) = (state.ready, state.text());
+        let ready = state.ready;
+        let output = state.text();
         drop(state);
         if ready {
             return Ok(());
@@ -233,7 +236,9 @@ impl Host {
                 Ok(Watch::Restarted)
             }
             Some(status) => {
-                self.running.iter().for_each(|running| running.output.wait_for_end());
+                if let Some(running) = &self.running {
+                    running.output.wait_for_end();
+                }
                 let output = self.last_output();
                 self.kill();
                 Err(HostError::Ended { id: self.id().to_owned(), status, output })

@@ -43,7 +43,8 @@ pub(super) fn accept(rules: &Arc<Rules>, listener: &TcpListener, kind: Kind, to:
         if rules.is_closed() {
             break;
         }
-        let (rules, to) = (Arc::clone(rules), to.to_owned());
+        let rules = Arc::clone(rules);
+        let to = to.to_owned();
         // An error closes the connection, which both ends notice.
         std::thread::spawn(move || connection(&rules, client, kind, &to, target));
     }
@@ -67,7 +68,8 @@ fn connection(
     let there = (from.clone(), to.to_owned());
     let back = (to.to_owned(), from);
     let answers = Source::new(server.try_clone()?, kind);
-    let (first, answers_from) = (first.bytes, answers);
+    let first = first.bytes;
+    let answers_from = answers;
     for (source, first, destination, link) in [
         (requests, first, server.try_clone()?, there),
         (answers_from, Bytes::new(), client.try_clone()?, back),

@@ -135,7 +135,8 @@ impl Commands {
     }
 
     fn answer(&self, command: &str, words: &mut Words<'_>) -> Result<Value, Failure> {
-        let (replica, machine) = (&self.replica, &*self.machine);
+        let replica = &self.replica;
+        let machine = &*self.machine;
         let switches = &machine.switches;
         match command {
             "replicate" => return self.replicate(words, Grouping::Batched, true),

@@ -23,7 +23,8 @@ pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
 
 /// Serves each connection on its own thread. Answers on one connection come in order.
 pub(super) fn serve(listener: TcpListener, commands: Arc<Commands>) -> io::Result<()> {
-    let (started, mut said) = (std::time::Instant::now(), LogLimit::default());
+    let started = std::time::Instant::now();
+    let mut said = LogLimit::default();
     std::thread::Builder::new().name("control".into()).spawn(move || {
         for stream in listener.incoming() {
             let commands = Arc::clone(&commands);

@@ -290,7 +290,8 @@ impl Batch {
                 return Err(Refused::QueueFull);
             }
             let count = if due.is_some() { 1 } else { AT_ONCE.min(window - state.in_flight()) };
-            let (first, start) = (state.starts.len() as u64, due.unwrap_or_else(Instant::now));
+            let first = state.starts.len() as u64;
+            let start = due.unwrap_or_else(Instant::now);
             state.starts.extend((0..count).map(|_| start));
             *places = first..first + count;
         }
@@ -371,7 +372,9 @@ mod tests {
     fn percentiles_are_those_of_the_recorded_latencies() {
         let mut latencies = Latencies::new();
         assert_eq!((latencies.percentile(50.0), latencies.max(), latencies.count()), (0, 0, 0));
-        (1..=1000).map(Duration::from_micros).for_each(|took| latencies.record(took));
+        for took in (1..=1000).map(Duration::from_micros) {
+            latencies.record(took);
+        }
         let percentiles = [50.0, 99.0, 100.0].map(|percent| latencies.percentile(percent));
         assert_eq!(percentiles, [500, 990, 1000]);
         // 99.9 / 100.0 is a little more than 0.999.

@@ -73,9 +73,12 @@ struct Work {
 impl Work {
     /// Buffers the exec log line of a request that was just executed.
     fn note(&mut self, seq: u64, request: &[u8], cookie: Cookie) {
-        let (index, hash, local) = (self.index, self.state.hash, u8::from(!cookie.is_none()));
+        let index = self.index;
+        let hash = self.state.hash;
+        let local = u8::from(!cookie.is_none());
         self.index += 1;
-        let (mut hex, len) = ([0; 32], request.len().min(16));
+        let mut hex = [0; 32];
+        let len = request.len().min(16);
         let encoded = hex::encode_to_slice(&request[..len], &mut hex[..2 * len]);
         debug_assert!(encoded.is_ok(), "two digits per byte");
         let head = std::str::from_utf8(&hex[..2 * len]).unwrap_or_default();
@@ -161,7 +164,8 @@ impl StateMachine for HostMachine {
             self.event("LoadState NULL");
             return self.switches.loads_nothing;
         };
-        let (size, path) = (reader.size(), reader.path().display().to_string());
+        let size = reader.size();
+        let path = reader.path().display().to_string();
         match HostState::read_from(reader, Some(size)) {
             Ok(state) => {
                 self.event(&format!(

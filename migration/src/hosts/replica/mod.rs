@@ -226,7 +226,8 @@ impl Args {
         let open = |path: &Option<PathBuf>| {
             LogFile::open(path.as_deref()).map_err(|error| (USAGE, error.to_string()))
         };
-        let (events, exec_log) = (open(&self.events)?, open(&self.execlog)?);
+        let events = open(&self.events)?;
+        let exec_log = open(&self.execlog)?;
         let listener = self.control.map(control::listen).transpose();
         let listener = listener.map_err(|error| (CONTROL_PORT_TAKEN, format!("control port: {error}")))?;
 

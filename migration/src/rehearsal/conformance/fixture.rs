@@ -168,7 +168,8 @@ impl Set {
         // A member that has just started can look like a follower while its election timer is
         // due [PROTO-117].
         const IN_A_ROW: u32 = 15;
-        let (mut last, mut rounds) = (None, 0);
+        let mut last = None;
+        let mut rounds = 0;
         let deadline = Instant::now() + LATER;
         while Instant::now() < deadline {
             let mut all = Vec::with_capacity(self.hosts.len());
@@ -183,7 +184,9 @@ impl Set {
             let primary = all.iter().find(|(_, status)| leads(status)).map(|(place, _)| *place);
             rounds = if primary == last { rounds + 1 } else { 1 };
             last = primary;
-            if let Some(place) = primary.filter(|_| rounds >= IN_A_ROW) {
+            if rounds >= IN_A_ROW
+                && let Some(place) = primary
+            {
                 return Ok(place);
             }
             pause();

@@ -159,7 +159,9 @@ fn verdict(result: &Result<(), Failure>) -> &'static str {
 
 fn report(ended: &[Ended], as_json: bool) -> ExitCode {
     let count = |which: &str| ended.iter().filter(|end| verdict(&end.result) == which).count();
-    let (passed, failed, skipped) = (count("ok"), count("FAILED"), count("skipped"));
+    let passed = count("ok");
+    let failed = count("FAILED");
+    let skipped = count("skipped");
     // A host that makes every case skip does not conform.
     let ok = failed == 0 && passed > 0;
     if as_json {

@@ -165,7 +165,11 @@ impl Args {
         for (name, extra, about) in KINDS {
             output::print_line(about);
             let outcome = self.kills_and_checkpoint(template, extra, &place.path.join(name), interrupted);
-            outcome.iter().flat_map(report::Outcome::story).for_each(output::print_line);
+            if let Ok(outcome) = &outcome {
+                for line in outcome.story() {
+                    output::print_line(line);
+                }
+            }
             if !outcome.as_ref().is_ok_and(report::Outcome::ok) {
                 let kept = place.close(false).unwrap_or_default();
                 let outcome =

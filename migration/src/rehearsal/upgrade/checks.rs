@@ -83,7 +83,9 @@ impl Findings {
 
     pub(super) fn append(&mut self, other: Findings) {
         self.violations.extend(other.violations);
-        other.omissions.into_iter().for_each(|(check, what)| self.omit(check, what));
+        for (check, what) in other.omissions {
+            self.omit(check, what);
+        }
     }
 
     /// Notes that a part of a check could not be made. That is no violation.

@@ -165,7 +165,8 @@ fn picture(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64,
     *page += &format!("<svg viewBox=\"0 0 {WIDTH} {total}\" role=\"img\" aria-label=\"{label}\">\n");
     let mut last_label = f64::MIN;
     for (number, step) in (1..).zip(&rehearsal.steps) {
-        let (from, to) = (scale.x(step.began), scale.x(step.ended));
+        let from = scale.x(step.began);
+        let to = scale.x(step.ended);
         let fill = if step.failed.is_some() {
             "#fbe3e0"
         } else if number % 2 == 0 {

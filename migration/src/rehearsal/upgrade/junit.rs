@@ -45,7 +45,8 @@ fn case(suite: &str, name: &str, seconds: f64, failure: Option<&str>) -> String 
 }
 
 fn skipped_case(suite: &str, name: &str) -> String {
-    let (suite, name) = (escape(suite), escape(name));
+    let suite = escape(suite);
+    let name = escape(name);
     format!(
         "  <testcase classname=\"{suite}\" name=\"{name}\" time=\"0.000\">\n    <skipped/>\n  </testcase>\n"
     )
@@ -55,7 +56,8 @@ fn skipped_case(suite: &str, name: &str) -> String {
 pub(super) fn document(rehearsal: &Rehearsal) -> String {
     let suite = format!("rsl upgrade {}", rehearsal.name);
     let mut cases = String::new();
-    let (mut failures, mut skipped) = (0, 0);
+    let mut failures = 0;
+    let mut skipped = 0;
     for (number, step) in (1..).zip(&rehearsal.steps) {
         failures += usize::from(step.failed.is_some());
         let name = format!("{number}. {}", step.name);

@@ -148,7 +148,9 @@ impl Args {
             output::print_line(serde_json::json!({ "ok": false, "error": error }));
         }
         // An error in a plan can span several lines.
-        error.lines().for_each(|line| output::print_error(format_args!("rsl upgrade: {line}")));
+        for line in error.lines() {
+            output::print_error(format_args!("rsl upgrade: {line}"));
+        }
         ExitCode::from(code)
     }
 

@@ -29,7 +29,8 @@ pub(super) fn recover(fleet: &mut Fleet<'_>, survivor: usize, set: &[usize]) -> 
         return Err(format!("rsl recover: {}", String::from_utf8_lossy(&said)));
     }
     for place in &to {
-        let (from, dir) = (into.join(fleet.id(*place)), fleet.dir(*place));
+        let from = into.join(fleet.id(*place));
+        let dir = fleet.dir(*place);
         let moved = fs::remove_dir_all(&dir).and_then(|()| fs::rename(&from, &dir));
         moved.map_err(|error| format!("{}: {error}", dir.display()))?;
     }

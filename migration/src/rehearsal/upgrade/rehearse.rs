@@ -30,7 +30,8 @@ pub(super) fn rehearse(
     interrupted: &AtomicBool,
     watched: bool,
 ) -> Result<Rehearsal, String> {
-    let (began, date) = (Instant::now(), date());
+    let began = Instant::now();
+    let date = date();
     let board = Arc::new(Board::default());
     board.announce("start the processes");
     let load = Load::new(std::hash::RandomState::new().build_hasher().finish(), size);

@@ -85,7 +85,9 @@ impl Sampler {
     /// Starts polling another replica.
     pub(super) fn add(&mut self, id: &str, control_port: u16) {
         let samples = Samples::default();
-        let (stop, into, id) = (Arc::clone(&self.stop), Arc::clone(&samples), id.to_owned());
+        let stop = Arc::clone(&self.stop);
+        let into = Arc::clone(&samples);
+        let id = id.to_owned();
         let cut_off = Arc::new(AtomicBool::new(false));
         self.replicas.push(samples);
         self.cut_off.push(Arc::clone(&cut_off));

@@ -127,7 +127,8 @@ impl Fleet<'_> {
             status = fleet.status(place).unwrap_or_default();
             Ok(!status.is_null())
         })?;
-        let (executed, reported) = (number(&status, "seq"), private::ballot(&status));
+        let executed = number(&status, "seq");
+        let reported = private::ballot(&status);
         if executed < found.executed || reported.is_some_and(|ballot| ballot < found.promised) {
             let ballot = reported.map_or_else(|| "unknown".to_owned(), |ballot| ballot.to_string());
             let problem = format!(

@@ -40,7 +40,8 @@ pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]
 /// Re-executes the history, and reports the first row whose hash does not follow from the requests.
 fn recompute(history: &History, load: &Load) -> Option<String> {
     let mut expected = HostState::default();
-    let (save, pad) = (hex::encode(SAVE), hex::encode(PAD));
+    let save = hex::encode(SAVE);
+    let pad = hex::encode(PAD);
     for row in history.rows() {
         let request = if row.head == save || row.head.starts_with(&pad) {
             // A command sent by the plan. It is short enough that its head is the whole request.

@@ -83,16 +83,20 @@ fn show(board: &Board, replicas: &[Samples], acknowledged: &impl Fn() -> u64, st
         }
         bar
     };
-    let (step, load) = (line(), line());
+    let step = line();
+    let load = line();
     let lines: Vec<ProgressBar> = replicas.iter().map(|_| line()).collect();
     let began = Instant::now();
-    let (mut last, mut at) = (acknowledged(), began);
+    let mut last = acknowledged();
+    let mut at = began;
     let mut rate = 0.0;
     while !stop.load(Ordering::Relaxed) {
-        let (now, count) = (Instant::now(), acknowledged());
+        let now = Instant::now();
+        let count = acknowledged();
         if now - at >= Duration::from_secs(1) {
             rate = (count - last) as f64 / (now - at).as_secs_f64();
-            (last, at) = (count, now);
+            last = count;
+            at = now;
         }
         let seconds = began.elapsed().as_secs();
         step.set_message(format!("{seconds:>4} s  {}. {}", *board.number.lock(), *board.step.lock()));

@@ -157,7 +157,8 @@ impl BackupArgs {
     fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
         let others = set.members.nodes.iter().map(|node| node.id);
         let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none() && !self.unchecked);
-        let (mut left, mut failures) = (Vec::from_iter([first.id()].into_iter().chain(others)), Vec::new());
+        let mut left = Vec::from_iter([first.id()].into_iter().chain(others));
+        let mut failures = Vec::new();
         let fetch = |id, watch: &Watch| self.fetch(set, &self.prepare(set, id, first)?, watch);
         std::thread::scope(|scope| {
             let mut copying = Copying::new(scope, LearnTimeouts::default().receive, &fetch);
@@ -190,7 +191,8 @@ impl BackupArgs {
     /// Returns the member if its checkpoint is as new as that of `first`. Otherwise tells it to save one, if
     /// that is allowed.
     fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
-        let (member, decree) = (set.contact(id).map_err(io::Error::other)?, first.said.checkpoint);
+        let member = set.contact(id).map_err(io::Error::other)?;
+        let decree = first.said.checkpoint;
         if id == first.id() || member.said.checkpoint >= decree && (self.existing || !must_not_save(&member))
         {
             Ok(member)
@@ -210,9 +212,9 @@ impl BackupArgs {
         set.progress(format_args!("copying from member {}", member.id()));
         let is_seen = !self.checkpoint.common.json && io::stderr().is_terminal();
         let bar = if is_seen { ProgressBar::no_length() } else { ProgressBar::hidden() };
-        ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}")
-            .into_iter()
-            .for_each(|style| bar.set_style(style));
+        if let Ok(style) = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}") {
+            bar.set_style(style);
+        }
         let mut stream = watch.reader(member.open_backup(self.unchecked)?);
         let answer = watch.receive_answer(&mut stream).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof if self.unchecked => {

@@ -39,7 +39,8 @@ struct Survey {
 
 impl Survey {
     fn take(set: &mut Set) -> Survey {
-        let (mut found, mut silent) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut silent = Vec::new();
         for (id, contact) in set.survey() {
             match contact.and_then(|contact| contact.findings()) {
                 Ok(findings) if findings.is_under_repair => {
@@ -115,7 +116,8 @@ impl Survey {
 
     /// What the samples and digests show, a line each.
     fn differences(&self) -> Vec<String> {
-        let (mut lines, digests) = (Vec::new(), self.digests());
+        let mut lines = Vec::new();
+        let digests = self.digests();
         for (one, first) in &self.found {
             for (other, second) in self.found.range(*one..).skip(1) {
                 let mut note = |what: &str| lines.push(format!("members {one} and {other} {what}"));
@@ -221,7 +223,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
             differences = survey.differences();
         }
     }
-    let digests = survey.digests().filter(|_| survey.offers_digests());
+    let digests = if survey.offers_digests() { survey.digests() } else { None };
     let lacks_digests = (survey.offers_digests() && digests.is_none())
         .then(|| "the members have no digest of the same decree".to_owned());
     let problems = differences

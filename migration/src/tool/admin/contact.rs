@@ -158,7 +158,8 @@ impl Contact {
 
     /// The port or socket through which the replica takes commands from this machine.
     fn entrance(&self) -> Result<Place, String> {
-        let (id, admin) = (self.id(), &self.said.admin);
+        let id = self.id();
+        let admin = &self.said.admin;
         if admin.is_empty() {
             return Err(format!("administration is off at member {id}: start it with the setting admin"));
         }

@@ -27,7 +27,10 @@ impl Set {
     /// The status of a member that answers and takes no commands.
     pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
         // The named replica takes commands, and may not be reachable at its address from here.
-        let node = self.members.get(id).filter(|_| id != self.named())?;
+        let node = self.members.get(id)?;
+        if id == self.named() {
+            return None;
+        }
         legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
     }
 

@@ -292,7 +292,9 @@ fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
     let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
     // Only the primary knows whether it has the checkpoint of a bootstrap, which is enough.
     let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
-    lack.iter().for_each(|why| set.progress(format_args!("no checkpoint was taken: {why}")));
+    if let Some(why) = &lack {
+        set.progress(format_args!("no checkpoint was taken: {why}"));
+    }
     change_at_once(set, Edit::Add(node), force).map_err(|why| match lack {
         Some(lack) => format!("{why}; no checkpoint was taken, because {lack}"),
         None => why,
@@ -400,13 +402,14 @@ fn list(set: &mut Set) -> Done {
                 None => (None, false, why.clone()),
             },
         };
-        let (address, vote) =
-            (format!("{}:{}", host(node), node.rsl_port), if node.is_voting() { "yes" } else { "no" });
+        let address = format!("{}:{}", host(node), node.rsl_port);
+        let vote = if node.is_voting() { "yes" } else { "no" };
         let shown = decree.map(|decree| decree.to_string()).unwrap_or_default();
         table.add_row([line(node.id), line(address), vote.to_owned(), shown, line(&state)]);
         let mut member = entry(node);
-        (member["decree"], member["ready"], member["state"]) =
-            (json!(decree.map(|decree| decree.0)), is_ready.into(), state.into());
+        member["decree"] = json!(decree.map(|decree| decree.0));
+        member["ready"] = is_ready.into();
+        member["state"] = state.into();
         members.push(member);
     }
     let primary = primary.map(|said| said.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
@@ -420,8 +423,8 @@ fn list(set: &mut Set) -> Done {
     if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
         let names = names(&wanted);
         text = format!("{text}\n{}", line(format_args!("wanted members: {names}; waiting: {obstacle}")));
-        (fields["wanted"], fields["waiting"]) =
-            (wanted.nodes.iter().map(entry).collect(), obstacle.to_string().into());
+        fields["wanted"] = wanted.nodes.iter().map(entry).collect();
+        fields["waiting"] = obstacle.to_string().into();
     }
     Done(text, fields)
 }

@@ -30,7 +30,10 @@ pub(crate) struct ChooseStateArgs {
 /// The newest decree at which a member has matched a digest in the log, unless its state is wrong or still
 /// under repair.
 fn matched(findings: &Findings) -> Option<Decree> {
-    findings.service.as_ref()?.reproduced.filter(|_| !findings.is_under_repair && !findings.has_stopped)
+    if findings.is_under_repair || findings.has_stopped {
+        return None;
+    }
+    findings.service.as_ref()?.reproduced
 }
 
 fn version(findings: &Findings) -> u32 {
@@ -50,7 +53,8 @@ impl ChooseStateArgs {
                 "member {id} runs release 1.1.0 or an earlier one: use `rsl take-state` with `--from {id}` for each member that differs"
             )));
         }
-        let (own, mut answered) = (chosen.findings()?, BTreeMap::new());
+        let own = chosen.findings()?;
+        let mut answered = BTreeMap::new();
         for (other, contact) in set.survey() {
             let Ok(findings) = contact.and_then(|contact| contact.findings()) else { continue };
             answered.insert(other, Instant::now());
@@ -76,7 +80,9 @@ impl ChooseStateArgs {
                 Err(why) => Err(line(format_args!("member {id}: {why}"))),
             }
         })?;
-        left.iter().for_each(|note| set.progress(note));
+        for note in &left {
+            set.progress(note);
+        }
         let which = if left.is_empty() { "all members have" } else { "the set has" };
         Ok(Done(
             line(format_args!("{which} the state of member {id}")),
@@ -87,7 +93,8 @@ impl ChooseStateArgs {
 
 /// Whether a digest of the chosen member judges another member. `None` if that one runs an earlier release.
 fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
-    let (own, theirs) = (chosen.service.as_ref()?.state.as_ref()?, other.service.as_ref()?.state.as_ref()?);
+    let own = chosen.service.as_ref()?.state.as_ref()?;
+    let theirs = other.service.as_ref()?.state.as_ref()?;
     Some(
         own.digest_scheme == theirs.digest_scheme
             && (theirs.digest_since..=version(other)).contains(&own.digest_since.max(own.set_version)),
@@ -112,7 +119,8 @@ impl Choice {
 
     /// Done when every member that can has matched such a digest. Returns a line for each of the others.
     fn remaining(&mut self, set: &mut Set) -> Step<Vec<String>> {
-        let (mut left, mut waits) = (Vec::new(), None);
+        let mut left = Vec::new();
+        let mut waits = None;
         for (id, contact) in set.survey() {
             let found = contact.and_then(|contact| Ok((contact.findings()?, contact)));
             self.answered.extend(found.is_ok().then(|| (id, Instant::now())));

@@ -89,7 +89,8 @@ impl RestoreArgs {
     fn restore(&self, nodes: Vec<Node>) -> Result<Done, String> {
         let backup = CheckpointReader::open(&ToolDisk::InPlace, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
-        let (decree, members) = (backup.header().executed, restored_members(backup.header(), nodes));
+        let decree = backup.header().executed;
+        let members = restored_members(backup.header(), nodes);
         let (made, set) = self.make(&members, |own, _| {
             restore_with_token(&self.file, own, members.clone(), self.token.trim())
         })?;
@@ -110,7 +111,8 @@ impl RestoreArgs {
         let (made, set) = self.make(&members, |own, id| {
             restore_to_point(&point, own, id, members.clone(), self.token.trim())
         })?;
-        let (decree, cut) = (point.backup_decree(), point.cut().to_string());
+        let decree = point.backup_decree();
+        let cut = point.cut().to_string();
         let source = point.source_set().map(|set| set.to_string());
         let left_out = point.unproved_requests();
         if left_out > 0 && !self.json {
@@ -144,7 +146,8 @@ impl RestoreArgs {
         // All directories are checked before the first one is written.
         let directories =
             wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
-        let (mut made, mut set) = (Vec::new(), String::new());
+        let mut made = Vec::new();
+        let mut set = String::new();
         for (own, id) in directories {
             set = make(&own, id).map_err(|error| error.to_string())?.to_string();
             made.push(own.display().to_string());

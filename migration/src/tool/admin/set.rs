@@ -79,7 +79,9 @@ impl Set {
     /// Makes an error with several findings. A printed error has only one line, so the findings are printed
     /// before it, one per line.
     pub(super) fn with_findings(&self, error: &str, findings: &[String]) -> String {
-        findings.iter().for_each(|finding| self.progress(finding));
+        for finding in findings {
+            self.progress(finding);
+        }
         if self.shows_progress { error.to_owned() } else { format!("{error}\n{}", findings.join("\n")) }
     }
 
@@ -93,9 +95,11 @@ impl Set {
     /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member
     /// an id that has some.
     pub(super) fn meant(&self, typed: MemberId) -> MemberId {
+        if self.members.contains(typed) {
+            return typed;
+        }
         let mut ids = self.members.nodes.iter().map(|node| node.id);
-        let spaced = ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes());
-        spaced.filter(|_| !self.members.contains(typed)).unwrap_or(typed)
+        ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes()).unwrap_or(typed)
     }
 
     /// Asks a member to describe itself.
@@ -121,7 +125,7 @@ impl Set {
         let at_its_address = || {
             let found = Contact::at(&learn_address(named.said.members.get(named.id())?)).ok()?;
             // The replica may have moved, and left its address to another one.
-            found.set.filter(|_| found.id() == named.id() && found.said.admin == named.said.admin)
+            if found.id() == named.id() && found.said.admin == named.said.admin { found.set } else { None }
         };
         *identity.get_or_init(|| named.set.or_else(at_its_address))
     }
@@ -132,7 +136,8 @@ impl Set {
 
     pub(super) fn learn(&mut self, configuration: u32, members: &MemberSet) {
         if configuration > self.configuration {
-            (self.configuration, self.members) = (configuration, members.clone());
+            self.configuration = configuration;
+            self.members = members.clone();
         }
     }
 
@@ -143,10 +148,12 @@ impl Set {
     /// Asks all members to describe themselves, and repeats that if one reports a newer configuration.
     pub(super) fn survey(&mut self) -> BTreeMap<MemberId, Result<Contact, String>> {
         loop {
-            let (before, ids): (_, Vec<MemberId>) =
-                (self.configuration, self.members.nodes.iter().map(|node| node.id).collect());
+            let before = self.configuration;
+            let ids: Vec<MemberId> = self.members.nodes.iter().map(|node| node.id).collect();
             let contacts = for_all(&ids, |id| self.contact(*id));
-            contacts.iter().flatten().for_each(|contact| self.learn_from(contact));
+            for contact in contacts.iter().flatten() {
+                self.learn_from(contact);
+            }
             if self.configuration == before {
                 return ids.into_iter().zip(contacts).collect();
             }
@@ -238,7 +245,8 @@ impl Set {
         limit: Duration,
         mut step: impl FnMut(&mut Set) -> Result<Step<T>, String>,
     ) -> Result<T, String> {
-        let (begun, limit) = (Instant::now(), limit.min(self.timeout));
+        let begun = Instant::now();
+        let limit = limit.min(self.timeout);
         let mut shown = begun;
         loop {
             match step(self)? {

@@ -67,7 +67,8 @@ impl SkipArgs {
     }
 
     fn act(&self) -> std::io::Result<Done> {
-        let (disk, directory): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), &self.directory);
+        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
+        let directory = &self.directory;
         let (position, text) = match self.position {
             Some(position) => {
                 self.order(&disk, position)?;
@@ -92,9 +93,10 @@ impl SkipArgs {
     /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which
     /// then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
-        let (until, has_ended) = (Instant::now() + LOCK_TIMEOUT, || {
+        let until = Instant::now() + LOCK_TIMEOUT;
+        let has_ended = || {
             read_execution(&ToolDisk::InPlace, &self.directory).is_ok_and(|note| note.unfinished.is_some())
-        });
+        };
         loop {
             match order_skip(disk, &self.directory, position, &self.without) {
                 Err(error)
@@ -111,10 +113,8 @@ impl SkipArgs {
         if let Some(why) = without_history(&ToolDisk::InPlace, &self.directory) {
             return Err(std::io::Error::other(why));
         }
-        let (note, repairs) = (
-            read_execution(&ToolDisk::InPlace, &self.directory)?,
-            read_repairs(&ToolDisk::InPlace, &self.directory)?,
-        );
+        let note = read_execution(&ToolDisk::InPlace, &self.directory)?;
+        let repairs = read_repairs(&ToolDisk::InPlace, &self.directory)?;
         let unfinished = note.unfinished.map(|unfinished| (unfinished, note.why));
         let mut lines = vec![match &unfinished {
             Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),

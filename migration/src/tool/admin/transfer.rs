@@ -30,7 +30,8 @@ pub(crate) struct TransferArgs {
 
 impl TransferArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let (id, mut asked) = (self.id, None::<Instant>);
+        let id = self.id;
+        let mut asked = None::<Instant>;
         self.common.run("transfer", |set| {
             set.wait(TRANSFER_TIMEOUT, |set| {
                 let next = set.contact(id);

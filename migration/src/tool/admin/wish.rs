@@ -18,9 +18,9 @@ use crate::tool::ask::{for_all, learn_address};
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
     let is_seen = set.shows_progress && std::io::stderr().is_terminal();
     let bar = if is_seen { ProgressBar::new(4) } else { ProgressBar::hidden() };
-    ProgressStyle::with_template("{bar:20} {elapsed} {wide_msg}")
-        .into_iter()
-        .for_each(|style| bar.set_style(style));
+    if let Ok(style) = ProgressStyle::with_template("{bar:20} {elapsed} {wide_msg}") {
+        bar.set_style(style);
+    }
     // The bar takes the place of the lines of progress.
     let showed_progress = set.shows_progress;
     set.shows_progress &= !is_seen;
@@ -87,7 +87,9 @@ fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
 }
 
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
-    let (begun, mut is_repeated, mut last_obstacle) = (Instant::now(), false, None::<Obstacle>);
+    let begun = Instant::now();
+    let mut is_repeated = false;
+    let mut last_obstacle = None::<Obstacle>;
     let first_configuration = set.configuration;
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };

@@ -261,7 +261,8 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
         reasons.push(format!("a legacy replica does not start here now ({}): {why}", legacy.outcome.name()));
         return reasons;
     }
-    let (accepted, theirs) = (start.accepted.decree().0, legacy.state.accepted.decree.0);
+    let accepted = start.accepted.decree().0;
+    let theirs = legacy.state.accepted.decree.0;
     if theirs != accepted {
         reasons.push(format!(
             "a legacy replica finds log entries through decree {theirs}, this library {accepted}"
@@ -273,7 +274,8 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
             legacy.state.promised, start.promised
         ));
     }
-    let (number, theirs) = (start.voting_configuration.number, legacy.state.configuration);
+    let number = start.voting_configuration.number;
+    let theirs = legacy.state.configuration;
     if theirs != number {
         reasons.push(format!("a legacy replica finds configuration {theirs}, this library {number}"));
     }

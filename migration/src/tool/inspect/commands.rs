@@ -58,7 +58,8 @@ impl Selection {
     pub(super) fn write(&self, dir: &Path, as_json: bool, mut out: impl Write) -> io::Result<bool> {
         let listing = Listing::read(&ToolDisk::InPlace, dir)?;
         let shown = if self.at.is_some() { usize::MAX } else { SHOWN };
-        let (mut written, mut count) = (write!(out, "{}", if as_json { "{\"commands\":[" } else { "" }), 0);
+        let mut written = write!(out, "{}", if as_json { "{\"commands\":[" } else { "" });
+        let mut count = 0;
         let mut problems = self.read(dir, &listing, &mut |entry| {
             if written.is_ok() {
                 written = if as_json {
@@ -70,7 +71,11 @@ impl Selection {
             count += 1;
         });
         written?;
-        problems.extend(self.at.filter(|_| count == 0).map(|at| format!("the logs have no command at {at}")));
+        if count == 0
+            && let Some(at) = self.at
+        {
+            problems.push(format!("the logs have no command at {at}"));
+        }
         if as_json {
             writeln!(out, "\n],\"problems\":{}}}", Escaped(json!(problems)))?;
         } else {
@@ -89,10 +94,11 @@ impl Selection {
         let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
         let (from, until) = self.bounds();
         let decree_of = |moment| if let Some(Moment::Position(at)) = moment { Some(at.decree) } else { None };
-        let (first, limit) =
-            (decree_of(from).unwrap_or_default(), decree_of(until).unwrap_or(Decree(u64::MAX)));
+        let first = decree_of(from).unwrap_or_default();
+        let limit = decree_of(until).unwrap_or(Decree(u64::MAX));
         // The time of a batch depends on those before it, so the reading begins with the oldest log.
-        let (mut time, mut has_time) = (Time::default(), false);
+        let mut time = Time::default();
+        let mut has_time = false;
         let mut take = |vote: &Vote, is_chosen| {
             let before = vote.decree().previous();
             if listing.checkpoints.contains(&before) {
@@ -122,8 +128,12 @@ impl Selection {
         while let Some(after) = start {
             let end = read_chosen(&disk, dir, after, limit, &mut |vote| take(vote, true));
             let Some(problem) = end.problem else {
-                end.unproved.iter().for_each(|vote| take(vote, false));
-                problems.extend(journal_problem(&ToolDisk::InPlace, dir).filter(|_| end.last < limit));
+                for vote in &end.unproved {
+                    take(vote, false);
+                }
+                if end.last < limit {
+                    problems.extend(journal_problem(&ToolDisk::InPlace, dir));
+                }
                 break;
             };
             start = starts.clone().filter(|start| *start > after && *start >= end.last).min();

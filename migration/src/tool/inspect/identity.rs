@@ -36,7 +36,8 @@ pub fn claim_fields(claim: &SetClaim) -> Fields {
         (None, None) => "open",
     };
     let proposal = claim.proposal.map(|proposal| {
-        let (set, accepted) = (proposal.set.to_string(), proposal.accepted);
+        let set = proposal.set.to_string();
+        let accepted = proposal.accepted;
         json!({ "set": set, "ballot": ballot(proposal.ballot), "accepted": accepted })
     });
     let mut fields = Fields::new();

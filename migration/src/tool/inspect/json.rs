@@ -26,9 +26,15 @@ const EXACT: u64 = 1 << 53;
 /// for `payload`, and so on.
 pub(super) fn add_exact(value: &mut Value) {
     match value {
-        Value::Array(values) => values.iter_mut().for_each(add_exact),
+        Value::Array(values) => {
+            for value in values {
+                add_exact(value);
+            }
+        }
         Value::Object(fields) => {
-            fields.values_mut().for_each(add_exact);
+            for value in fields.values_mut() {
+                add_exact(value);
+            }
             let large = fields.iter().filter_map(|(name, value)| {
                 let number = value.as_u64().filter(|number| *number > EXACT)?;
                 Some((format!("{name}Hex"), Value::from(format!("{number:#018x}"))))

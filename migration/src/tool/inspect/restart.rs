@@ -136,7 +136,8 @@ pub const VOUCH: &str = "A copy of a running member looks like this, and so does
 /// # Errors
 /// When a file cannot be read.
 pub fn shortfall(dir: &WorkingDir) -> io::Result<Option<Note>> {
-    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), legacy::is_host_directory(dir)?);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
+    let host = legacy::is_host_directory(dir)?;
     tools::shortfall(&disk, &dir.path, &mut |state| is_usable(state, host))
 }
 

@@ -225,7 +225,8 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         return Ok((Surveyed::Directory(dir), problems));
     }
     let kind = kind_of(path)?;
-    survey_file(kind, path, number_in(path).filter(|_| is_in_working_directory(path)), show, &mut problems)?;
+    let decree = if is_in_working_directory(path) { number_in(path) } else { None };
+    survey_file(kind, path, decree, show, &mut problems)?;
     Ok((Surveyed::File, problems))
 }
 
@@ -259,7 +260,9 @@ fn survey_file(
             // readable.
             let replica = CheckpointReader::open(&ToolDisk::InPlace, path)
                 .and_then(|reader| decree.map_or(Ok(()), |decree| reader.expect_decree(Decree(decree))));
-            if let Some(error) = replica.err().filter(|_| view.problems.is_empty()) {
+            if let Err(error) = replica
+                && view.problems.is_empty()
+            {
                 view.problems.push(error.to_string());
             }
             for problem in &view.problems {

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn the_headline_says_whether_the_set_works() {
-        let (leads, follows) = (Some(PRIMARY), Some(SECONDARY));
+        let leads = Some(PRIMARY);
+        let follows = Some(SECONDARY);
         assert_eq!(headline(&[leads]), "healthy: 1 of 1 members up, primary is 1");
         assert_eq!(headline(&[follows, leads, follows]), "healthy: 3 of 3 members up, primary is 2");
         assert_eq!(

@@ -124,7 +124,9 @@ impl History {
             if !entries.contains(&(self.addresses[place].clone(), self.ids[place].clone())) {
                 self.addresses.remove(place);
                 self.ids.remove(place);
-                self.samples.iter_mut().for_each(|sample| drop(sample.replicas.remove(place)));
+                for sample in &mut self.samples {
+                    drop(sample.replicas.remove(place));
+                }
             }
         }
         for (node, (address, id)) in members.nodes.iter().zip(entries) {
@@ -140,9 +142,9 @@ impl History {
             }
             self.addresses.push(address);
             self.ids.push(id);
-            self.samples
-                .iter_mut()
-                .for_each(|sample| sample.replicas.push(Err("it was not asked yet".to_owned())));
+            for sample in &mut self.samples {
+                sample.replicas.push(Err("it was not asked yet".to_owned()));
+            }
         }
         self.members = Some(members);
     }

@@ -107,7 +107,8 @@ fn report_once(mut watcher: Watcher, interval: Duration) -> ExitCode {
 
 /// Decides whether the set is ready for a swap. It looks at least twice, and until every member has advanced.
 fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
-    let (begun, history) = (Instant::now(), Arc::clone(&watcher.history));
+    let begun = Instant::now();
+    let history = Arc::clone(&watcher.history);
     let mut reasons = swap::obstacles(&history.lock());
     let stalls = loop {
         std::thread::sleep(interval);
@@ -130,7 +131,9 @@ fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
     } else {
         "not ready:"
     });
-    reasons.iter().for_each(|reason| output::print_line(format_args!("  {reason}")));
+    for reason in &reasons {
+        output::print_line(format_args!("  {reason}"));
+    }
     if history.lock().members.is_none() {
         output::print_line(
             "note: no replica can tell the present members, so this holds only if all of them were named",

@@ -110,14 +110,17 @@ impl Cells {
         }
         for columns in (ESSENTIAL..HEADINGS.len()).rev() {
             if self.width(1) > width {
-                self.rows.iter_mut().for_each(|(cells, _)| cells.truncate(columns));
+                for (cells, _) in &mut self.rows {
+                    cells.truncate(columns);
+                }
             }
         }
     }
 
     /// The rows as text, with wide gaps if they fit into `width`.
     fn lines(&self, width: usize) -> impl Iterator<Item = (String, Option<u32>)> {
-        let (widths, gap) = (self.widths(), if self.width(2) <= width { 2 } else { 1 });
+        let widths = self.widths();
+        let gap = if self.width(2) <= width { 2 } else { 1 };
         self.rows.iter().map(move |(cells, role)| {
             let padded = |(cell, width): (&String, &usize)| {
                 cell.clone() + &" ".repeat(width + gap - Line::raw(cell).width())
@@ -209,7 +212,8 @@ mod tests {
             let replica = |id: u32| {
                 let mut said =
                     said(&id.to_string(), if id == 101 { PRIMARY } else { SECONDARY }, 9_876_543_210)?;
-                (said.log_from, said.checkpoint) = (9_876_000_000, Some((9_876_500_000, 5 << 30)));
+                said.log_from = 9_876_000_000;
+                said.checkpoint = Some((9_876_500_000, 5 << 30));
                 if id > 105 - down { Err("Connection refused (os error 111)".to_owned()) } else { Ok(said) }
             };
             (101..=105).map(replica).collect()
