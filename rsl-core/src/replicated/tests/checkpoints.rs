@@ -88,3 +88,32 @@ async fn a_snapshot_stops_nobody() {
 async fn without_a_snapshot_one_member_saves_at_a_time() {
     fail_over_during_a_save(false).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_for_a_checkpoint_ends_with_the_error_of_save() {
+    struct Unsaved(bool);
+    impl Application for Unsaved {
+        type Command = ();
+        type Answer = ();
+
+        fn apply(&mut self, (): ()) {}
+
+        fn save(&self, _: &mut dyn Write) -> io::Result<()> {
+            Err(io::Error::other("no such luck"))
+        }
+
+        fn load(&mut self, _: &mut dyn Read) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn snapshot(&self) -> Option<Snapshot> {
+            self.0.then(|| Box::new(|into: &mut dyn Write| Unsaved(false).save(into)) as Snapshot)
+        }
+    }
+    for (count, has_snapshots) in [(1, false), (3, false), (3, true)] {
+        let set = TestSet::start(count, move || Unsaved(has_snapshots)).await;
+        let failure =
+            set.member(set.leader().await).backup(set.directory(0).join("backup")).await.unwrap_err();
+        assert!(failure.to_string().contains("`save` fails: no such luck"), "{failure}");
+    }
+}

@@ -18,6 +18,7 @@ mod signals;
 mod time;
 mod timeouts;
 mod tls;
+mod unknown_fields;
 mod verdicts;
 mod versions;
 mod web;
