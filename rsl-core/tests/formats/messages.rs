@@ -85,7 +85,7 @@ fn administration_keeps_its_bytes() {
         ("take state", Request::TakeState(id)),
         ("reset time", Request::ResetTime),
         ("choose state", Request::ChooseState),
-        ("leadership", Request::Leadership),
+        ("leadership", Request::Leadership(2000)),
         ("own move", Request::OwnMove { sender: id, moved: members.nodes[1].clone() }),
     ] {
         dump.add(&format!("request: {name}"), request.encode().unwrap());
@@ -107,7 +107,8 @@ fn administration_keeps_its_bytes() {
     (findings.requests, findings.service) = (vec![(decree, 0xc5)], Some(ServiceReport::default()));
     (findings.has_digest, findings.differences, findings.is_under_repair) = (true, "where".into(), true);
     (findings.knows_position, findings.release) = (true, "1.2.3".into());
-    let leadership = Leadership { description: description.clone(), ballot: Some(Ballot::new(7, id)) };
+    let leadership =
+        Leadership { description: description.clone(), applied: Decree(3), ballot: Some(Ballot::new(7, id)) };
     for (name, answer) in [
         ("description", Answer::Description(Box::new(description))),
         ("done", Answer::Done),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
-use rsl_core::types::{Ballot, MemberId, SetId};
+use rsl_core::types::{Ballot, Decree, MemberId, SetId};
 use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
 
@@ -21,6 +21,8 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shortest wait for the answer to a command. A replica takes at least three seconds to say what blocks a
 /// change.
 const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
+/// The least time that a primary gets to hear from a majority. It allows for one repeat of a lost query.
+pub(super) const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
@@ -126,9 +128,11 @@ impl Contact {
 
     /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for
     /// a while. A release before 1.3.0 only repeats its claim, and then the result has no `ballot`.
-    pub(super) fn confirmed(&self) -> Result<Contact, String> {
+    pub(super) fn confirmed(&self, limit: Duration) -> Result<Contact, String> {
         let id = self.id();
-        let asked = self.place.with(|way| admin::ask(way, &Request::Leadership, 2 * QUERY_TIMEOUT));
+        let limit = limit.max(MIN_CONFIRMATION_TIMEOUT);
+        let request = Request::Leadership(u32::try_from(limit.as_millis()).unwrap_or(u32::MAX));
+        let asked = self.place.with(|way| admin::ask(way, &request, limit + QUERY_TIMEOUT));
         let answer = asked.map_err(|error| format!("the primary is member {id}: {error}"))?.0;
         let is_earlier = matches!(answer, Answer::Description(_));
         let now = match answer {
@@ -218,6 +222,14 @@ impl Contact {
     pub(super) fn written_bytes(&self) -> Option<u64> {
         match self.place.with(|way| admin::ask(way, &Request::WrittenBytes, QUERY_TIMEOUT)) {
             Ok((Answer::WrittenBytes(count), _)) => Some(count),
+            _ => None,
+        }
+    }
+
+    /// The last decree that the member has applied. Releases before 1.3.0 do not tell it.
+    pub(super) fn applied(&self) -> Option<Decree> {
+        match self.place.with(|way| admin::ask(way, &Request::Leadership(0), QUERY_TIMEOUT)) {
+            Ok((Answer::Leadership(found), _)) => Some(found.applied),
             _ => None,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use rsl_core::node::{check_list, could_found_second_set, is_met, is_same_place};
@@ -371,10 +372,14 @@ fn entry(node: &Node) -> Value {
     })
 }
 
+/// How long the list lets a primary wait for its majority. It is the legacy library's election delay.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
 fn list(set: &mut Set) -> Done {
     let all = set.survey();
     let claimants = all.values().flatten().filter(|contact| contact.leads());
-    let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed())).collect();
+    let limit = LIST_TIMEOUT.min(set.timeout);
+    let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed(limit))).collect();
     let confirmed = claims.values().flatten().min_by_key(|contact| contact.ballot.is_none());
     let primary = confirmed.map(|contact| contact.said.clone());
     let legacy = primary.is_none().then(|| set.legacy_primary(all.values().flatten())).flatten();

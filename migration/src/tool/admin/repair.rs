@@ -229,13 +229,13 @@ impl ResetTimeArgs {
             set.command_primary(&Request::ResetTime)?;
             // A primary that keeps its role commits its requests in order.
             let asked = before.again()?;
-            set.wait(set.timeout, |_| match before.again()? {
+            set.wait(set.timeout, |set| match before.again()? {
                 now if !now.leads() => Err(PRIMARY_CHANGED.to_owned()),
                 // Under load the request may have waited for a later entry than that.
                 now if now.said.passed >= asked.said.accepted.max(before.said.passed.next())
                     && !now.findings()?.is_time_ahead =>
                 {
-                    match now.confirmed() {
+                    match set.confirm(&now) {
                         Ok(now) if now.ballot == before.ballot => Ok(Step::Done(())),
                         Ok(_) => Err(PRIMARY_CHANGED.to_owned()),
                         Err(why) => Ok(Step::Waits(why)),

@@ -61,7 +61,7 @@ pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Res
         for id in saving.clone() {
             match order_save(set, id, decree, false) {
                 Ok(Step::Done(member)) => return Ok(Step::Done(member)),
-                Ok(Step::Waits(why)) => waits.push(why),
+                Ok(Step::Waits(why) | Step::Advances(why)) => waits.push(why),
                 Err(why) => {
                     saving.retain(|other| *other != id);
                     failures.push(why);

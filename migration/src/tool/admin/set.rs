@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
 use rsl_core::wire::admin::Request;
 
-use super::contact::{Contact, RUNS_LEGACY, with_reasons};
+use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, with_reasons};
 use crate::common::output;
 use crate::tool::ask::{for_all, learn_address};
 
@@ -42,6 +42,10 @@ pub(super) struct Set {
     pub(super) members: MemberSet,
     /// The member that was last known to be primary.
     led: MemberId,
+    /// How long the next [`confirm`](Self::confirm) lets a primary wait for its majority.
+    confirmation_timeout: Duration,
+    /// When the latest [`wait`](Self::wait) gives up.
+    gives_up_at: Instant,
     pub(super) timeout: Duration,
     pub(super) shows_progress: bool,
 }
@@ -49,6 +53,8 @@ pub(super) struct Set {
 /// What a step waits for, or its result.
 pub(super) enum Step<T> {
     Waits(String),
+    /// Like `Waits`, but there has been progress, so the time limit of the wait starts again.
+    Advances(String),
     Done(T),
 }
 
@@ -65,6 +71,8 @@ impl Set {
             configuration: said.configuration,
             members: said.members,
             led: said.primary,
+            confirmation_timeout: MIN_CONFIRMATION_TIMEOUT,
+            gives_up_at: Instant::now(),
             timeout,
             shows_progress,
         })
@@ -215,7 +223,7 @@ impl Set {
         for member in
             members.into_iter().filter(|member| member.leads() && member.said.configuration >= newest)
         {
-            match member.confirmed() {
+            match self.confirm(member) {
                 Ok(primary) => {
                     self.led = primary.id();
                     self.learn_from(&primary);
@@ -225,6 +233,20 @@ impl Set {
             }
         }
         None
+    }
+
+    /// Has a member's claim to lead [confirmed](Contact::confirmed), as a step of a [`wait`](Self::wait).
+    ///
+    /// The first attempt is short, so that a primary that is cut off does not delay the search for its
+    /// successor. An attempt that runs out of time doubles the next one, because the links may just be slow.
+    pub(super) fn confirm(&mut self, member: &Contact) -> Result<Contact, String> {
+        let begun = Instant::now();
+        let left = self.gives_up_at.saturating_duration_since(begun);
+        let confirmed = member.confirmed(self.confirmation_timeout.min(left));
+        if begun.elapsed() >= self.confirmation_timeout {
+            self.confirmation_timeout = (2 * self.confirmation_timeout).min(ELECTION_TIMEOUT);
+        }
+        confirmed
     }
 
     /// Sends a request to the primary, and repeats it if the primary changes.
@@ -239,26 +261,32 @@ impl Set {
         })
     }
 
-    /// Repeats `step` until it is done, and shows what it waits for.
+    /// Repeats `step` until it is done, and shows what it waits for. Gives up after `limit` without
+    /// progress, and after `--timeout` in any case.
     pub(super) fn wait<T>(
         &mut self,
         limit: Duration,
         mut step: impl FnMut(&mut Set) -> Result<Step<T>, String>,
     ) -> Result<T, String> {
         let begun = Instant::now();
-        let limit = limit.min(self.timeout);
+        let mut allowed = limit.min(self.timeout);
         let mut shown = begun;
         loop {
-            match step(self)? {
+            self.gives_up_at = begun + allowed;
+            let why = match step(self)? {
                 Step::Done(result) => return Ok(result),
-                Step::Waits(why) if begun.elapsed() >= limit => {
-                    return Err(format!("after {} s: {why}", limit.as_secs_f64()));
+                Step::Waits(why) => why,
+                Step::Advances(why) => {
+                    allowed = (Duration::from_secs(begun.elapsed().as_secs()) + limit).min(self.timeout);
+                    why
                 }
-                Step::Waits(why) if shown.elapsed() >= PROGRESS_INTERVAL => {
-                    self.progress(format_args!("waiting: {why}"));
-                    shown = Instant::now();
-                }
-                Step::Waits(_) => {}
+            };
+            if begun.elapsed() >= allowed {
+                return Err(format!("after {} s: {why}", allowed.as_secs_f64()));
+            }
+            if shown.elapsed() >= PROGRESS_INTERVAL {
+                self.progress(format_args!("waiting: {why}"));
+                shown = Instant::now();
             }
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -42,8 +42,9 @@ pub struct ReadToken(pub u64);
 struct Round {
     /// The newest read that this read index query serves.
     last: ReadToken,
+    /// When the query was first sent, or last repeated.
     asked_at: Instant,
-    /// When to ask all members, if only some were asked.
+    /// When to ask all members, if only some were asked or the query is to be repeated.
     widens_at: Option<Instant>,
     /// The configuration number at the time of the query.
     configuration: u32,
@@ -146,6 +147,13 @@ impl ReadIndex {
                     false
                 }
                 _ if is_valid && now.since(round.asked_at) < RESEND_INTERVAL => true,
+                // The answers may just be slow. The query is repeated with its number, so that they still
+                // count. Otherwise no round would end if a round trip took longer than this interval.
+                _ if is_valid && round.decree(others_needed).is_none() => {
+                    round.asked_at = now;
+                    round.widens_at = Some(now);
+                    true
+                }
                 _ => {
                     *waiting = (*waiting).max(Some(round.last));
                     false

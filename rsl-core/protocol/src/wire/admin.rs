@@ -114,9 +114,10 @@ pub enum Request {
     UncheckedBackup(u32),
     /// Asks how many bytes of checkpoints the replica has written since it started. Needs no permission.
     WrittenBytes,
-    /// Asks for the replica's [`Leadership`]. Needs no permission. It is encoded as a `Describe` with a
-    /// field, so releases before 1.3.0 answer with a [`Description`].
-    Leadership,
+    /// Asks for the replica's [`Leadership`]. A primary waits for a majority for at most this many
+    /// milliseconds. Needs no permission. It is encoded as a `Describe` with a field, so releases before
+    /// 1.3.0 answer with a [`Description`].
+    Leadership(u32),
     /// A member passes on an operator's order to move it, and is answered as for a `Wish`. The receiver first
     /// sends the request back to the new address, where [`Answer::Done`] confirms the order.
     OwnMove {
@@ -349,7 +350,7 @@ impl Request {
                 out.put_slice(&[(*is_repeated).into(), edit.kind()]);
                 edit.put(out)
             }),
-            Request::Leadership => field_frame(1, &true),
+            Request::Leadership(limit_ms) => field_frame(1, limit_ms),
             Request::OwnMove { sender, moved } => frame(32, |out| {
                 put_member_id(*sender, LAYOUT, out)?;
                 Edit::Move(moved.clone()).put(out)
@@ -404,8 +405,7 @@ impl Request {
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
-            1 if bool::read(&mut reader).unwrap_or_default() => Request::Leadership,
-            1 => Request::Describe,
+            1 => u32::read(&mut reader).map_or(Request::Describe, Request::Leadership),
             32 => Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: node(&mut reader)? },
             2..=4 | 14..=16 => {
                 Request::Change { force: reader.u8("force")? != 0, edit: Edit::read(kind, &mut reader)? }

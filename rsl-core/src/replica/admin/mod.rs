@@ -35,8 +35,10 @@ const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a member waits for a word of the primary before it passes on its own move.
 const OWN_MOVE_DELAY: Duration = Duration::from_secs(1);
-/// How long a primary waits for a majority to confirm it. That allows for one repeat of a lost query.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest wait for a majority that a caller can ask of a primary, and how often the primary checks
+/// meanwhile that it still has its role.
+const MAX_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+const ROLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
@@ -118,8 +120,9 @@ impl Administration {
                     into,
                 );
             }
-            Request::Leadership => {
-                let leadership = self.leadership().map(Box::new);
+            Request::Leadership(limit_ms) => {
+                let limit = Duration::from_millis((*limit_ms).into()).min(MAX_CONFIRMATION_TIMEOUT);
+                let leadership = self.leadership(limit).map(Box::new);
                 return send(
                     &leadership.map_or_else(|| failed(Refused::ShuttingDown), Answer::Leadership),
                     into,
@@ -227,20 +230,33 @@ impl Administration {
 
     /// Runs the round of a consistent read, if this replica is primary. It does not wait for the application,
     /// because an operator must be able to replace a primary whose application hangs.
-    fn leadership(&self) -> Option<Leadership> {
+    fn leadership(&self, limit: Duration) -> Option<Leadership> {
         let term = || {
             let status = self.replica.status().filter(|status| status.is_primary)?;
             Some((status.configuration, status.promised))
         };
         let before = term();
-        let (asker, found) = mpsc::channel();
         let is_confirmed = before.is_some()
-            && self.replica.ask_for_read(shared::ReadCompletion::Index(asker), CONFIRMATION_TIMEOUT).is_ok()
-            && found.recv_timeout(CONFIRMATION_TIMEOUT).is_ok()
+            && self.finds_read_index(limit, || term() == before)
             && self.replica.status().is_some_and(|status| status.role == Role::Primary);
         let description = self.describe()?;
         let ballot = if is_confirmed && term() == before { before.map(|(_, ballot)| ballot) } else { None };
-        Some(Leadership { description, ballot })
+        Some(Leadership { description, ballot, applied: self.replica.run().progress.finished() })
+    }
+
+    /// Asks for a read index, and waits for it while `still_leads` holds.
+    fn finds_read_index(&self, limit: Duration, still_leads: impl Fn() -> bool) -> bool {
+        let begun = Instant::now();
+        let (asker, found) = mpsc::channel();
+        if self.replica.ask_for_read(shared::ReadCompletion::Index(asker), limit).is_err() {
+            return false;
+        }
+        loop {
+            match found.recv_timeout(ROLE_POLL_INTERVAL) {
+                Err(mpsc::RecvTimeoutError::Timeout) if begun.elapsed() < limit && still_leads() => {}
+                result => return result.is_ok(),
+            }
+        }
     }
 
     fn describe(&self) -> Option<Description> {

@@ -116,6 +116,21 @@ fn a_primary_first_asks_its_last_majority() {
     }
 }
 
+/// A repeated query keeps its number, but does not serve a read that began after its first sending [V7-67].
+#[test]
+fn an_answer_counts_after_a_long_round_trip() {
+    let mut primary = TestReplica::primary(|_| {});
+    let question = ask(&mut primary, 1);
+    primary.queued.push(Event::Read(ReadToken(2)));
+    primary.sent.clear();
+    primary.wait(Duration::from_millis(1500));
+    let is_repeat =
+        |message: &Message| matches!(message, Message::StatusQuery(query) if query.position() == question);
+    assert_eq!(primary.sent.iter().filter(|(_, message)| is_repeat(message)).count(), 1);
+    answer(&mut primary, question, 2, 5);
+    assert_eq!(primary.output.reads.take(), Some((ReadToken(1), Decree(5))));
+}
+
 /// The successor has only repeated the last vote, so the decree in the answer has passed here [V7-67].
 #[test]
 fn a_follower_of_a_successor_does_not_confirm_a_primary() {

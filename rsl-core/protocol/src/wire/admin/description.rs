@@ -80,16 +80,20 @@ pub struct Leadership {
     pub description: Description,
     /// The ballot under which it leads. `None` if it is not primary, or no majority has confirmed that.
     pub ballot: Option<Ballot>,
+    /// The last decree that it has applied. A member can take over only when that has reached `passed`.
+    pub applied: Decree,
 }
 
 impl Leadership {
     pub(super) fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
         put_ballot(self.ballot.unwrap_or(Ballot::EMPTY), LAYOUT, out)?;
+        out.put_u64_le(self.applied.0);
         self.description.put(out)
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Leadership, DecodeError> {
         let ballot = Some(reader.ballot(LAYOUT)?).filter(|ballot| *ballot != Ballot::EMPTY);
-        Ok(Leadership { description: Description::read(reader)?, ballot })
+        let applied = Decree(reader.u64("applied decree")?);
+        Ok(Leadership { description: Description::read(reader)?, ballot, applied })
     }
 }

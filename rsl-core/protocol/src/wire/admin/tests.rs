@@ -95,9 +95,14 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         followers: vec![(id, Decree(3))],
         ..Description::default()
     };
-    assert_eq!(Request::decode(&Request::Leadership.encode().unwrap()), Ok(Request::Leadership));
-    let leadership =
-        |ballot| Answer::Leadership(Box::new(Leadership { description: description.clone(), ballot }));
+    assert_eq!(Request::decode(&Request::Leadership(2000).encode().unwrap()), Ok(Request::Leadership(2000)));
+    let leadership = |ballot| {
+        Answer::Leadership(Box::new(Leadership {
+            description: description.clone(),
+            applied: Decree(3),
+            ballot,
+        }))
+    };
     for answer in [
         leadership(None),
         leadership(Some(Ballot::new(3, id))),
