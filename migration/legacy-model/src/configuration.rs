@@ -1,4 +1,5 @@
-//! Sections 15 and 16: bootstrap. Configuration changes are in `procedures.rs` (section 7).
+//! How a legacy replica gets its first members (bootstrap; protocol.md sections 15 and 16). Later
+//! configuration changes are in `procedures.rs`.
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{Apply, BootstrapResult, Effect, SaveRequest};

@@ -1,4 +1,5 @@
-//! Section 14 and transfer.md section 5: execution and checkpoints.
+//! How a legacy replica executes decrees and saves checkpoints (protocol.md section 14, transfer.md section
+//! 5).
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{Apply, Effect, SaveOutcome, SaveRequest};

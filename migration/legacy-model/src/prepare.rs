@@ -1,4 +1,4 @@
-//! Sections 9 and 10: Prepare, NotAccepted, and the candidate.
+//! A legacy replica's elections: Prepare, NotAccepted, and the candidate (protocol.md sections 9 and 10).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Section 11: the primary, and the application's API calls.
+//! A legacy primary, and the application's API calls (protocol.md section 11).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Section 7: the procedures that the protocol rules are built from.
+//! The procedures that a legacy replica's protocol rules are built from (protocol.md section 7).
 
 use super::{Asked, Cookies, LegacyModel, Outstanding, Proposal};
 use rsl_core_protocol::engine::ChangeToken;

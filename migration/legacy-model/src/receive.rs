@@ -1,4 +1,4 @@
-//! Sections 5 and 6: receiving messages on the network thread, then dispatching and verifying them.
+//! How a legacy replica receives, dispatches and verifies messages (protocol.md sections 5 and 6).
 
 use std::net::SocketAddrV4;
 

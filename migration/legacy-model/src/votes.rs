@@ -1,4 +1,4 @@
-//! Section 8: votes at a replica that did not propose them.
+//! How a legacy replica handles the votes that another member has proposed (protocol.md section 8).
 
 use super::receive::Cached;
 use super::{Asked, LegacyModel};

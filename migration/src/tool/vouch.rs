@@ -26,7 +26,8 @@ impl Args {
     /// Runs the command.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        // The directory shows that only after its first start.
+        // A directory is marked as waiting only when a replica starts on it. Before that start, predict
+        // whether it would find a loss.
         let will_wait = || {
             WorkingDir::open(&self.directory).and_then(|dir| shortfall(&dir)).is_ok_and(|note| note.is_some())
         };

@@ -1,4 +1,4 @@
-//! Destroys the objects of a device that may have been removed.
+//! Keeps the removal of a network card from causing a panic when its RDMA objects are dropped.
 
 use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,9 +8,9 @@ use sideway::ibverbs::device_context::DeviceContext;
 
 use crate::device::Port;
 
-/// An object that `sideway` destroys with an assertion of success. After the removal of its device, the
-/// kernel has destroyed the object and fails every call. What is left of it in this process, less than a
-/// page, is then leaked.
+/// Wraps an object of the crate `sideway`, whose `Drop` panics if the kernel reports an error. After the
+/// device is removed, the kernel has already destroyed the object and fails every call. The wrapper then
+/// leaks the object's memory, less than a page, instead of dropping it.
 #[derive(Debug)]
 pub(crate) struct OnDevice<T> {
     /// `None` only while it is dropped.

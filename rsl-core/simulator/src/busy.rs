@@ -1,4 +1,4 @@
-//! Slow members and slow links are not taken for broken ones.
+//! Tests that a set does not mistake slow members or slow links for broken ones.
 
 use std::time::Duration;
 

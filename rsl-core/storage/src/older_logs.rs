@@ -1,5 +1,7 @@
-//! Serves the logs that are older than the logs replayed at a restart. Members that are catching up may fetch
-//! them, as far back as each log is verified to lead into the next [XFER-54].
+//! Lets other members fetch old logs that this replica has not read at its restart [XFER-54].
+//!
+//! A restart replays only the logs after its checkpoint, so only those are indexed. This module indexes the
+//! earlier ones, from the newest backwards, for as long as each log leads into the next without a gap.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Times, addresses and ids on the command line. The library has the forms; this adds what only commands
-//! take.
+//! Parses times, addresses and ids on the command line. The basic syntax is that of the library's settings
+//! (`settings::forms`), and this module adds what only commands need.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::ops::RangeInclusive;

@@ -1,4 +1,7 @@
-//! Which options belong to the host contract, and which only the hosts of this project know.
+//! Removes the command-line options that a host would not understand.
+//!
+//! A *host* is a test program that runs one replica, and the *host contract* lists the options that every
+//! host must accept. Our own hosts know more. In a mixed set, those must not reach a legacy host.
 
 use clap::Args as _;
 use rsl_core::settings::ALL;
@@ -35,11 +38,11 @@ const SERVICE: [&str; 2] = ["load-null-false", "short-hash"];
 /// The options that a host knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Whatever it is given.
+    /// The host gets every option.
     Any,
-    /// Those of the contract: a host over the legacy library.
+    /// A host on the legacy library knows only the options of the contract.
     Old,
-    /// Those of the contract and of the test service: `rsl legacy-model`.
+    /// `rsl legacy-model` also knows the options in `SERVICE`.
     Model,
 }
 

@@ -1,4 +1,5 @@
-//! Hosts with a short name: ours in three languages, and the legacy model.
+//! The built-in test hosts, which a user selects by a short name instead of a command line: ours in three
+//! languages, and the model of the legacy library.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,6 @@
-//! The fields of `status` that legacy keeps private. A host over its public API cannot report them, so they
-//! are optional.
+//! Reads the optional fields in a test host's answer to `status`. The legacy library keeps these values
+//! private, so a host that uses only its public API cannot report them. Where possible, the functions here
+//! fall back on another field, or on the host's directory.
 
 use std::path::Path;
 
@@ -30,8 +31,8 @@ pub fn ballot(status: &Value) -> Option<u64> {
     status["maxBallot"][0].as_u64().filter(|number| *number > 0)
 }
 
-/// An optional field, if the host reports it. A host without a ballot may also give 0 or an empty list for
-/// what it does not know.
+/// An optional field, if the host reports it. Some hosts fill the optional fields with 0 or an empty list.
+/// They are recognised by their missing ballot, and those values then count as absent.
 pub fn field<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     let value = &status[name];
     let is_blank = *value == 0 || value[0] == 0 || value.as_array().is_some_and(Vec::is_empty);
@@ -43,7 +44,7 @@ pub fn number(status: &Value, name: &str) -> Option<u64> {
     field(status, name)?.as_u64()
 }
 
-/// The number of the configuration that votes, or else of the one that was executed.
+/// The number of the configuration in which the host votes. Falls back on the last one that it has executed.
 pub fn configuration(status: &Value) -> u64 {
     number(status, "configNumber").or_else(|| status["stateConfigNumber"].as_u64()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Cases: the control protocol and its commands.
+//! The cases of `rsl conformance` that check a host's control protocol and its commands.
 
 use std::time::{Duration, Instant};
 

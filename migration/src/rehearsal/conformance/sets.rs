@@ -1,4 +1,4 @@
-//! Cases: three hosts together.
+//! The cases of `rsl conformance` that run three hosts as one set.
 
 use std::time::{Duration, Instant};
 

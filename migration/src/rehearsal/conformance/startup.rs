@@ -1,4 +1,4 @@
-//! Cases: command line, readiness, exit codes.
+//! The cases of `rsl conformance` that check a host's command line, readiness and exit codes.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Cases: the state machine, its checkpoints, the logs of the host, restarts.
+//! The cases of `rsl conformance` that check a host's state machine, checkpoints, logs and restarts.
 
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same};

@@ -1,5 +1,5 @@
-//! Checks a working directory at a handover: whether it is intact, and whether the next host can
-//! start on it.
+//! Checks a working directory before another program takes it over: whether it is intact, and whether the
+//! next host can start on it.
 
 use std::path::Path;
 
@@ -48,7 +48,8 @@ pub(super) struct Directory {
     pub(super) executed: u64,
     /// Number of the highest ballot promised.
     pub(super) promised: u64,
-    /// The old host is a release of this library. It starts where this one does, also where legacy would not.
+    /// The old host runs an earlier release of this library, and not the legacy library. The prediction for
+    /// our restart then applies to it too.
     old_is_release: bool,
     /// Why the next host would not start.
     pub(super) refused: Option<String>,
@@ -93,7 +94,8 @@ pub(super) fn examine(
     let ours = restart.start().err();
     let legacy = (restart.legacy.outcome != Outcome::Started)
         .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));
-    // Only the first directory is sure to have seen no other host, and legacy writes no identity.
+    // An identity file shows that the old host is a release of this library, because legacy writes none. That
+    // holds only for the first examined directory, since the new host may have run in later ones.
     let old_is_release = earlier
         .first()
         .map_or_else(|| from == Side::Old && path.join(IDENTITY_FILE).exists(), |first| first.old_is_release);

@@ -142,8 +142,8 @@ impl Fleet<'_> {
         Ok(reported.is_some() || found.promised == 0)
     }
 
-    /// A host that reports a ballot once it has caught up does know ballots, so it had forgotten its promise
-    /// at the start.
+    /// Judges a host that has reported no ballot at its start. If it reports one now, it had forgotten its
+    /// promise. Otherwise it cannot report ballots at all, and the check is listed as omitted.
     fn explain_missing_ballot(&mut self, place: usize, promised: u64) {
         if self.status(place).is_some_and(|status| private::ballot(&status).is_some()) {
             let name = self.name(place);

@@ -1,4 +1,4 @@
-//! `rsl checkpoint` and `rsl backup`.
+//! `rsl checkpoint` has a member of a running set save its state. `rsl backup` also copies it into a file.
 
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;

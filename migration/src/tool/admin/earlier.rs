@@ -1,4 +1,15 @@
-//! What the tool has to check or infer itself beside older replicas.
+//! Fallbacks for sets in which some members run the legacy library or an earlier release.
+//!
+//! A current replica makes its own checks, and the tool only asks for the result. For older replicas, the
+//! tool has to do three things itself:
+//!
+//! - Find a legacy primary. A legacy replica answers nothing but status queries, so the tool compares the
+//!   statuses of the members.
+//! - Make sure that a primary still leads. One that is cut off keeps its role for a while, although the
+//!   others may have elected a successor. Before release 1.3.0 it cannot be told to ask a majority, so the
+//!   tool asks the other members whom they follow.
+//! - Check a member's new address. Release 1.1.0 accepts any replica there that has the right id, even one
+//!   with an empty or copied directory.
 //!
 //! A legacy replica only gives its status. Release 1.1.0 moves a member to any replica that answers with the
 //! right id. A primary before release 1.3.0 cannot be asked whether a majority still follows it.
@@ -24,9 +35,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const FORCE: &str = "--force makes the change all the same";
 
 impl Set {
-    /// The status of a member that answers and takes no commands.
+    /// The status of member `id` if it is a legacy replica. `None` if it is silent, or runs a release that
+    /// takes commands.
     pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
-        // The named replica takes commands, and may not be reachable at its address from here.
+        // The replica on the command line is known not to be legacy. Its address may be unreachable from
+        // here, so asking it could cost a timeout.
         let node = self.members.get(id)?;
         if id == self.named() {
             return None;
@@ -56,8 +69,8 @@ impl Set {
         Some((newest.header.member, newest.header.decree))
     }
 
-    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is
-    /// its secondary or itself.
+    /// Finds the primary when only legacy members answer. It is the member that reports that role, provided
+    /// that a majority reports being primary or secondary.
     pub(super) fn primary_of_legacy_set(&self) -> Option<(MemberId, Decree)> {
         let statuses =
             for_all(&self.members.nodes, |node| self.legacy_status(node.id).ok_or_else(String::new));
@@ -77,14 +90,15 @@ impl Primary {
     fn acknowledged(&self) -> Decree {
         match self {
             Primary::Ours(contact) => contact.said.passed,
-            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the
-            // accepted one is committed.
+            // A legacy status gives only the accepted decree, which is at least the committed one. The
+            // secondaries learn of its commit with the next heartbeat, so a wait for it ends.
             Primary::Legacy(_, accepted) => *accepted,
         }
     }
 }
 
-/// Whether a member works under a legacy primary, which does not say who follows it.
+/// Checks that member `id` is ready by asking that member, because a legacy primary does not report who
+/// follows it.
 pub(super) fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
     let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
     match set.contact(id) {
@@ -95,7 +109,7 @@ pub(super) fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
     }
 }
 
-/// Asks the others whether they follow the member `id`.
+/// Checks the claim of member `id` to lead, by asking all members whom they follow.
 pub(super) fn check_claim(set: &mut Set, id: MemberId) -> Step<()> {
     let all = set.survey();
     let legacy = set.legacy_statuses(&all);
@@ -110,8 +124,9 @@ pub(super) fn check_claim(set: &mut Set, id: MemberId) -> Step<()> {
     confirm_primary(&set.members, id, primary_of)
 }
 
-/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member
-/// without an answer does not count against the claim, because this machine may not reach it.
+/// Accepts the claim of member `id` if a majority does not contradict it. `primary_of` gives the primary that
+/// a member follows, or `None` if the member has not answered. Silence does not count against the claim,
+/// because the tool's machine may be unable to reach that member.
 fn confirm_primary(
     members: &MemberSet,
     id: MemberId,
@@ -124,7 +139,11 @@ fn confirm_primary(
     }
 }
 
-/// Calls `save` with a decree that covers every acknowledged request.
+/// Has a checkpoint saved that contains every acknowledged request, although `primary` may have been deposed.
+/// `save` gets the highest decree that a working member reports.
+///
+/// If the tool does not reach a majority and its primary, a successor may have acknowledged more. A primary
+/// that takes commands must then prove that it still leads, by committing another entry.
 pub(super) fn save_acknowledged(
     set: &mut Set,
     primary: &Primary,
@@ -148,9 +167,8 @@ pub(super) fn save_acknowledged(
     Ok(saved)
 }
 
-/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary
-/// that is cut off keeps its role for a while. A member that neither leads nor is ready does not count,
-/// because it may have another history.
+/// The highest committed decree that `primary` or one of these members reports. A member that neither leads
+/// nor is ready does not count, because it may have another history.
 fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
     members
         .filter(|said| said.primary == said.member || said.unready.is_empty())
@@ -169,9 +187,8 @@ fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: 
     }
 }
 
-/// Waits until `primary` has committed another entry, because the members that this machine does not reach
-/// may have replaced it. Even an idle set has such an entry, because a checkpoint contains the entry that
-/// follows its state.
+/// Waits until `primary` has committed another entry, which a deposed primary cannot do. This also works in
+/// an idle set, because saving a checkpoint needs one more log entry.
 fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
     let id = primary.id();
     set.wait(READY_TIMEOUT, |set| {

@@ -1,4 +1,6 @@
-//! `rsl member`.
+//! `rsl member`: lists the members of a running set, and adds, removes, moves, promotes or demotes them.
+//!
+//! Normally the tool only submits the change, and the set takes the steps (`wish.rs`).
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -218,7 +220,8 @@ fn listed(set: &Set, entry: &str, wanted: &MemberSet) -> Result<Node, String> {
 /// Applies the edit to the members. Unless `force` is set, waits for the primary of the new members.
 fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     let primary = set.primary()?;
-    // A primary that has stopped between the two questions is not mistaken for an earlier release.
+    // An earlier release does not answer `wanted`, and neither does a primary that has stopped. A second
+    // question tells them apart.
     let takes_wishes = primary.wanted().is_some() || primary.again().is_err();
     if takes_wishes && !force {
         announce(set, &edit);
@@ -260,8 +263,9 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     }
 }
 
-/// Makes a change that may add members, and warns if the earlier list has become a danger in somebody's
-/// settings. Only the members know their settings. A change that fails may have added members too.
+/// Makes a change that may add members, and warns if a member that still has the earlier list in its settings
+/// could start a second set after losing its disk. The tool cannot see those settings. It warns after a
+/// failure too, because a failed change may have added members.
 fn grow(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), String>) -> Result<(), String> {
     let before = set.members.clone();
     let result = change(set);
@@ -291,7 +295,8 @@ fn with_progress(set: &mut Set, before: &MemberSet, why: String) -> String {
 fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
     let primary = set.primary()?;
     let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
-    // Only the primary knows whether it has the checkpoint of a bootstrap, which is enough.
+    // The checkpoint of a bootstrap is enough for a new member, and only the primary knows whether it has
+    // one.
     let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
     if let Some(why) = &lack {
         set.progress(format_args!("no checkpoint was taken: {why}"));

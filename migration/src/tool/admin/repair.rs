@@ -65,7 +65,8 @@ impl ChooseStateArgs {
                 )));
             }
         }
-        // The member has the order before it takes any digest after this decree.
+        // Only digests of decrees after the order reflect the choice. The decree from before the order is a
+        // fallback, in case the member does not answer afterwards.
         let after = chosen.again()?.said.accepted;
         chosen.command(&Request::ChooseState)?;
         let after = chosen.again().map_or(after, |chosen| chosen.said.accepted);
@@ -91,7 +92,8 @@ impl ChooseStateArgs {
     }
 }
 
-/// Whether a digest of the chosen member judges another member. `None` if that one runs an earlier release.
+/// Whether the other member computes its digest (hash of the state) like the chosen one, and must therefore
+/// match it. `None` if one of them runs a release that does not say so.
 fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
     let own = chosen.service.as_ref()?.state.as_ref()?;
     let theirs = other.service.as_ref()?.state.as_ref()?;
@@ -101,7 +103,7 @@ fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
     )
 }
 
-/// A choice that is being carried out.
+/// The progress of `rsl choose-state`.
 struct Choice {
     id: MemberId,
     own: Findings,
@@ -112,12 +114,13 @@ struct Choice {
 }
 
 impl Choice {
-    /// A member restarts in place for its repair, and is silent meanwhile.
+    /// Whether a silent member has answered so recently that it may just be restarting for its repair.
     fn may_restart(&self, id: MemberId) -> bool {
         self.answered.get(&id).is_some_and(|at| at.elapsed() < Duration::from_secs(15))
     }
 
-    /// Done when every member that can has matched such a digest. Returns a line for each of the others.
+    /// Waits until the members have matched a digest of the chosen state. The result has one line for each
+    /// member that cannot, because it is down or too old.
     fn remaining(&mut self, set: &mut Set) -> Step<Vec<String>> {
         let mut left = Vec::new();
         let mut waits = None;
@@ -227,11 +230,11 @@ impl ResetTimeArgs {
         self.common.run("reset-time", |set| {
             let before = set.primary()?;
             set.command_primary(&Request::ResetTime)?;
-            // A primary that keeps its role commits its requests in order.
+            // A primary commits its requests in order, so first wait for all that it has accepted by now.
             let asked = before.again()?;
             set.wait(set.timeout, |set| match before.again()? {
                 now if !now.leads() => Err(PRIMARY_CHANGED.to_owned()),
-                // Under load the request may have waited for a later entry than that.
+                // Under load the reset may be in a still later entry, so check the time too.
                 now if now.said.passed >= asked.said.accepted.max(before.said.passed.next())
                     && !now.findings()?.is_time_ahead =>
                 {

@@ -1,4 +1,4 @@
-//! `rsl restore`.
+//! `rsl restore`: creates the member directories of a new set from a backup, and optionally from later logs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,8 @@
 //! Has members save a checkpoint for `rsl checkpoint`, `rsl backup` and `rsl member add`.
+//!
+//! The tool asks one ready secondary. Only if that one fails or stops writing does it ask another, because a
+//! save can pause a member's application. A primary saves only if the operator names it, or if it is the only
+//! voter.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +32,9 @@ impl SaveWatch {
         SaveWatch { written, patience, until: now + patience }
     }
 
-    /// Whether the member has written nothing for a whole period. Each period is twice as long as the last,
-    /// because the check of a saved state writes nothing, and takes about as long as the save.
+    /// Whether the member has written nothing for a whole period. The period doubles while the checkpoint
+    /// grows. The member verifies the finished checkpoint without writing, which takes about as long as the
+    /// save did, and must not look like a hang.
     fn stands_still(&mut self, now: Instant, written: impl FnOnce() -> Option<u64>) -> bool {
         if now < self.until {
             return false;
@@ -70,7 +75,7 @@ pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Res
             }
         }
         if has_lost_one || watch.stands_still(Instant::now(), || written(set, last)) {
-            // A member that becomes ready is waited for only if no save is left to watch.
+            // Wait for another member to become ready only if no save is still running.
             let limit = if saving.is_empty() { READY_TIMEOUT } else { Duration::ZERO };
             if let Ok(next) = choose_saver(set, None, &asked, limit) {
                 set.progress(format_args!("member {last} does not get on with its checkpoint"));

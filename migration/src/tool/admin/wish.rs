@@ -1,4 +1,5 @@
-//! Submits a wish for other members to a set, and watches its progress. The set takes all steps by itself.
+//! Submits a membership change to a set, and shows its progress. The code calls such a request a *wish*. The
+//! set records it and takes all steps by itself, and reports what it waits for as an `Obstacle`.
 
 use std::io::IsTerminal as _;
 use std::time::Instant;
@@ -39,7 +40,8 @@ fn awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
     for_all(ids, |id| set.contact(*id)).into_iter().flatten().collect()
 }
 
-/// Fails if `member` hears no primary because it has moved, and no other member has taken its move.
+/// Explains why `member` hears no primary, if the cause is that it runs at an address that the set does not
+/// list. Waiting would not help then, so this is an error.
 fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
     let id = member.id();
     if member.said.unready.is_empty() {
@@ -168,7 +170,8 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
     }
     let mut source = set.named();
     let mut obstacle = Obstacle::Changing;
-    // A list of the earlier voters is a cancellation too, and leaves the non-voting members in the set.
+    // `rsl member set` with the voters from before the change also cancels it. The non-voting members then
+    // stay in the set, so wait for the list that the set has recorded.
     let target = last.wanted.as_ref().unwrap_or(&last.members);
     let voters = MemberSet { nodes: target.voters().cloned().collect(), ..MemberSet::default() };
     let cancels = *edit == Edit::Cancel || (matches!(edit, Edit::Set(_)) && is_met(&voters, edit));
@@ -195,7 +198,7 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         if !matches!((&obstacle, &newest), (Obstacle::NoSuccessor(_), Obstacle::Changing)) {
             obstacle = newest;
         }
-        // A member that is down can take seconds, so they are not asked at every poll.
+        // Asking a member that is down can take seconds, so the reasons are not refreshed at every poll.
         if asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
             members = awaited(set, &obstacle, source);
             asked_at = Instant::now();

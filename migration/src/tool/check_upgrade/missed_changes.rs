@@ -1,7 +1,8 @@
 //! Asks the other members whether a stopped member has missed a change of the members.
 //!
-//! Its own files cannot show that. The old program would fetch the missed entries, and pass lists that only
-//! this library understands to its service [V7-56].
+//! This matters before a rollback to the legacy library, and the member's own files cannot show it. The
+//! legacy program would fetch the missed entries. Those may hold lists that only this library understands,
+//! such as one with a non-voting member, and the service would get them unchanged [V7-56].
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Whether one replica may be stopped now: every voting member of the set must be seen to take part.
+//! Decides whether one replica can safely be stopped now, to replace (*swap*) its library. That requires
+//! evidence that every voter works, so that the others remain a majority.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,8 +51,9 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
     reasons
 }
 
-/// The members that answer, and have accepted no vote since a recent sample. A paused legacy replica shows
-/// nothing else. This release says itself whether it takes part, and may be idle without votes.
+/// Names the legacy voters whose decree has not risen lately. That is the only sign of a paused legacy
+/// replica. Members with this library are exempt, because they report their own readiness, and log nothing in
+/// an idle set.
 pub(super) fn stalls(history: &History) -> Vec<String> {
     let Some(now) = history.last() else { return Vec::new() };
     let earlier = history.samples.iter().rev().skip(1).enumerate();

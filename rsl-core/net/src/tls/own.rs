@@ -1,4 +1,7 @@
 //! Chooses the certificate that this process presents to its peers [TLS-11] [DEC-8].
+//!
+//! Several certificates may match the settings, for example during a renewal. The process checks each one as
+//! a peer with the same settings would, and prefers one that passes now and will not expire in a moment.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -38,9 +41,9 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
     found
 }
 
-/// Whether peers refuse a certificate, and whether it is outside its validity period: now, and after the
-/// [`MARGIN`]. Less is better. Refusal weighs more, because peers that validate no chains accept an expired
-/// certificate.
+/// The sort key of a certificate, where less is better. Each pair is (peers refuse it, it is outside its
+/// validity period). The first pair is for now, and the second for the time after the [`MARGIN`]. Refusal
+/// comes first, because peers that validate no chains accept an expired certificate.
 type Rank = [(bool, bool); 2];
 
 /// The certificate that this process presents to its peers.
@@ -77,8 +80,9 @@ impl SelfCheck<'_> {
             policy.rules.thumbprints.iter().flatten().any(|thumbprint| thumbprint.names(&own.cert[0]))
                 && !policy.is_revoked(&own.cert, self.now)
         };
-        // A service gets the certificate that it names, as with the legacy library. Its peers may have other
-        // settings, so the self-check must not put a match by subject in its place.
+        // A valid certificate that the settings name by thumbprint always wins over a match by subject, as in
+        // the legacy library. The self-check must not overrule that, because the peers may have other
+        // settings.
         if candidates.iter().any(|own| is_named(own) && is_valid(own, self.now) && is_valid(own, soon)) {
             candidates.retain(is_named);
         }

@@ -1,4 +1,5 @@
-//! What execution needs: the application, a channel to the loop, and the files.
+//! The traits through which the code that executes decrees reaches the application, the event loop and the
+//! files. Real replicas and the simulator implement them.
 
 use std::io::{self, Read, Write};
 use std::path::Path;

@@ -1,4 +1,8 @@
 //! Sends and receives a checkpoint between members. An interrupted copy resumes where it stopped [XFER-55].
+//!
+//! The receiver keeps the bytes that have arrived (the *partial copy*), and asks for the rest. The legacy
+//! request has no field for an offset, so the offset travels in other header fields (see `RESUME_MARKER`).
+//! Meanwhile the sender does not delete the checkpoint, which is then called *lent*.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,7 @@
 //! Opens a journal, and rotates its file when the file is full.
+//!
+//! A *journal* is a file through which many replicas of a process make their log records durable with one
+//! sync. A full file can be reused (is *released*) once those replicas' own logs are synced.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -65,7 +65,8 @@ pub struct Files {
     checkpoint: AtomicU64,
     /// The current checkpoint at startup.
     loaded: Option<Decree>,
-    /// An operator's repair was under way at startup, so `loaded` may hold a state that was given up.
+    /// An operator's repair was under way at startup, so `loaded` may hold the state that the repair
+    /// replaces.
     pub(crate) starts_under_repair: bool,
     /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart
     /// would skip them again.

@@ -1,5 +1,13 @@
-//! Keeps the files needed to roll back an upgrade of the service: the last checkpoint that the earlier build
-//! can load, and the logs [V7-63].
+//! Keeps the files with which an operator can roll back an upgrade of the service (the *way back*) [V7-63].
+//!
+//! Suppose that this member already runs version 2 of the service, and the set is still at version 1. A build
+//! of version 1 refuses the checkpoints that this member saves now. So the member keeps its newest checkpoint
+//! that version 1 can load (the *rollback checkpoint*), and all logs after it. It also offers these files to
+//! members that catch up, because those may still run version 1. If there is no such checkpoint, the way back
+//! is the whole log.
+//!
+//! After a rollback, version 1 skips the checkpoints of version 2 at its start. They are then called
+//! *withdrawn*.
 
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
@@ -27,8 +35,7 @@ impl Files {
         *known = version.map(|version| WayBack { version, checkpoint });
     }
 
-    /// Searches for the newest checkpoint that the older build of the service could load after a rollback.
-    /// Called when files were added or deleted. Blocks on disk I/O.
+    /// Finds the rollback checkpoint again, after files were added or deleted. Blocks on disk I/O.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };
         let disk = &**self.directory.disk();
@@ -50,8 +57,8 @@ impl Files {
         self.set_way_back(None);
     }
 
-    /// Stops offering the rollback files (the checkpoint and logs kept for an older build) if they were
-    /// deleted. Otherwise a peer would keep requesting them instead of the newest checkpoint.
+    /// Stops offering the rollback checkpoint and its logs if somebody has deleted them. Otherwise a peer
+    /// would keep requesting them instead of the newest checkpoint.
     pub(super) fn check_way_back(&self) {
         if self.offered().is_none() {
             return;
@@ -63,9 +70,10 @@ impl Files {
         }
     }
 
-    /// Deletes one checkpoint that was saved during an upgrade and skipped at startup. Returns false if there
-    /// is none. The newest skipped checkpoint stays, because the newer build may return, and its header may
-    /// be the only record of a promise.
+    /// Frees disk space by deleting one withdrawn checkpoint. Returns false if none can be deleted.
+    ///
+    /// The newest skipped checkpoint always stays. The operator may install the newer build again, and the
+    /// checkpoint's header may be the only record of a ballot that this member has promised.
     pub(super) fn delete_withdrawn_checkpoint(&self) -> bool {
         let Some((_newest, older)) = self.skipped.split_last() else { return false };
         let disk = &**self.directory.disk();

@@ -1,5 +1,12 @@
 //! What a node does when its directory is moved, or its files are deleted or damaged while it runs
 //! [HARD-399] [XFER-56].
+//!
+//! The node has its directory checked in the background, and acts on the result:
+//!
+//! - If a file that a restart needs is lost, it starts a new log and gets a new checkpoint.
+//! - If a file is damaged, it stops offering that file to other members.
+//! - If the whole directory is deleted, it neither serves nor votes.
+//! - If `rsl vouch` has left its marker file, it votes although the directory may lack data.
 
 use std::time::Duration;
 
@@ -162,7 +169,7 @@ impl FileWatch {
         if cx.files.take_need_for_new_log() {
             cx.events.push(Event::FilesDamaged);
         }
-        // The event is repeated, because the engine forgets its wish for a checkpoint when a copy fails.
+        // The event is repeated, because the engine drops its request for a checkpoint when a copy fails.
         let substitute = cx.files.substitute();
         if substitute.is_some() || self.has_substitute {
             cx.events.push(Event::Substitutes(substitute));

@@ -1,4 +1,5 @@
-//! The core of `Replicated`, over bytes. The typed async interface and the simulator both run it.
+//! The logic of `Replicated`, with commands and answers as plain bytes. The typed async interface and the
+//! simulator both run it.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,5 +1,6 @@
-//! The notes: metadata that the library keeps in the store of a state on disk, so that it is always as new as
-//! the state.
+//! The *notes*: the library's own data in the database (*store*) of an application that keeps its state on
+//! disk. The application writes them in the same transaction as its commands, so that after a crash they
+//! describe exactly the state that has survived.
 //!
 //! | key | value |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Collects the saved values for which a state helper finds no field while it loads [V7-60].
+//! Alerts the operator if a checkpoint has values for which this build's state has no field, as after a field
+//! was renamed. Helpers such as `serde_state!` report the names here while they load [V7-60].
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ pub fn note_unknown_value(name: &str) {
 
 /// Runs `load`, and raises an alert with the names that it reports.
 pub(super) fn watch(service: &ServiceState, load: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    // A proof may have used this thread.
+    // Discard any names that the trial load of a checkpoint has left on this thread.
     NAMES.take();
     let loaded = load();
     let names = Vec::from_iter(NAMES.take());

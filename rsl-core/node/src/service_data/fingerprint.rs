@@ -1,4 +1,9 @@
 //! Distinguishes the repeat of a numbered request from another command with the same number [V7-61].
+//!
+//! A client that reuses a number by mistake should get an error, and not the answer to its earlier command.
+//! Comparing bytes would reject honest repeats, because another process may encode `{"a":1,"b":2}` as
+//! `{"b":2,"a":1}`, and a newer build may add `"c":null`. A *fingerprint* is a set of hashes that tolerates
+//! such differences.
 
 use rsl_core_protocol::wire::checksum;
 

@@ -1,12 +1,14 @@
-//! Tells a command that this build cannot decode from one at which the application fails [V7-53].
+//! Recognises the error for a command that this build cannot decode. It needs another remedy than a command
+//! that makes the application fail [V7-53].
 
 /// The words with which each language reports that it cannot decode a command. They never change, because
 /// compiled C++ programs and the file `execution.txt` hold them.
 pub const UNREADABLE_COMMAND: &str =
     "a command that another version of the service has written cannot be read";
 
-/// The advice for the operator, if `why` says that a command cannot be decoded. Its writer may have applied
-/// and acknowledged that command, so the advice for a poison command would lose data.
+/// The advice for the operator, if `why` says that a command cannot be decoded. The usual advice for a
+/// failing command is to skip it. Here that would lose data, because a member with another build may have
+/// applied and acknowledged the command.
 #[must_use]
 pub fn cure_of_unreadable(why: &str) -> Option<&'static str> {
     why.contains(UNREADABLE_COMMAND).then_some(

@@ -1,4 +1,8 @@
-//! Decides what has to wait until the state is checked: a checkpoint, a copy, and the end of the way back.
+//! Keeps a state that may be wrong from spreading, or from replacing good files.
+//!
+//! A state is *checked* once its hash has matched a digest that the members have agreed on in the log.
+//! Publishing a checkpoint and giving the state to another member wait for that. The files for a rollback
+//! stay while builds disagree.
 
 use std::sync::atomic::Ordering;
 
@@ -43,16 +47,17 @@ impl ServiceState {
     }
 
     /// Returns whether another member may copy the live state, and whether the set may rely on this state
-    /// alone. A wrong state and its copy could outvote a correct member, so both wait for the check. They do
-    /// not where no digest can be agreed, because the set may need that very copy to agree on one [V7-58].
+    /// alone. A wrong state and its copy could outvote a correct member, so both wait for the check. The
+    /// exception is a set that cannot agree on a digest, because it may need that very copy to get a
+    /// majority [V7-58].
     pub(crate) fn may_give_state(&self) -> bool {
         let expects_check =
             self.can_be_judged.load(Ordering::Relaxed) && !self.is_check_overdue.load(Ordering::Relaxed);
         self.is_checked_since_delegation() && (!expects_check || self.applied.lock().checked().counts())
     }
 
-    /// A member that has left a digest to the secondaries must match a later one, which this call
-    /// requests [V7-65].
+    /// Whether the state has matched a digest since this member last delegated one to the secondaries. If
+    /// not, this call requests such a digest [V7-65].
     pub(crate) fn is_checked_since_delegation(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))

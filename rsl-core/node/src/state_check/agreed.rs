@@ -1,5 +1,13 @@
 //! Compares this member's state with the digests in the log. Only this comparison decides whether a state is
 //! wrong [V7-58].
+//!
+//! A *digest* is a hash of the application's state after a decree. A digest in the log *binds* the builds
+//! that compute digests in the same way, and the others ignore it. If a bound member has another digest, the
+//! result is a `Verdict`:
+//!
+//! - Against the digest of a majority or of an operator's choice, the member stops serving.
+//! - Against the digest of an older build (an *objection*), nobody knows yet which is right. The newer build
+//!   keeps serving, but is not ready.
 
 use crate::service_data::{Basis, DigestRecord};
 use crate::types::{Decree, RareBranch};
@@ -72,7 +80,7 @@ pub(crate) struct Agreement {
     /// The decree of the newest digest in the log that the state has matched, or that this build is not
     /// required to match. A digest counts only if a majority or an operator has declared it correct.
     pub(crate) reproduced: Decree,
-    /// The newest of those digests that the state has really been compared with.
+    /// Like `reproduced`, but without the digests that this build is not required to match.
     pub(crate) matched: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,

@@ -1,4 +1,6 @@
-//! What the application has done so far, and how far its state is checked [V7-58].
+//! The facts with which this member's state is checked: its log position, the checksums of its answers, and
+//! its digests (hashes of the state). The thread that applies commands records them, and the event loop
+//! compares them with those of the other members [V7-58].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,8 +13,8 @@ use crate::wire::Checked;
 /// The number of newest digests that a member reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
 
-/// The number of digests before those that it keeps. The primary queues the record of a digest after all
-/// pending requests, so in an overloaded set many later digests are taken before that record is executed.
+/// How many older digests a member keeps in addition. It needs its own digest when the agreed one for that
+/// decree arrives in the log, which in an overloaded set can be many digests later.
 const MAX_EARLIER_DIGESTS: usize = 1024;
 
 /// After computing a digest, a member skips optional digests for a while. The pause is the duration of that
@@ -67,8 +69,9 @@ pub(crate) struct Applied {
     pub(crate) changed_at: Decree,
     /// The last chosen decree when the member first followed a serving set with this state.
     pub(crate) joined_at: Option<Decree>,
-    /// What `changed_at` was at `joined_at`. A digest of this decree or a later one covers all that the
-    /// member has loaded, replayed and caught up on.
+    /// The last decree up to `joined_at` that may have changed the state. The member is ready once it has
+    /// matched a digest of this decree or a later one, which covers all that it has loaded, replayed and
+    /// fetched.
     pub(crate) to_check: Decree,
     /// The members cannot be expected to agree on a digest of this member's kind.
     pub(crate) is_incomparable: bool,
@@ -134,7 +137,7 @@ impl Applied {
         }
     }
 
-    /// How far the state with which this member began to follow the set is checked.
+    /// The result of the check that a member must pass after its start (see `to_check`).
     pub(crate) fn checked(&self) -> Checked {
         self.checked_from(self.to_check)
     }

@@ -1,4 +1,5 @@
-//! The differences between members: which of them stops this one, and what the operator is told.
+//! Describes a difference between members (in their requests, answers or state) for the operator, and decides
+//! whether this member must stop because of it.
 
 use std::fmt;
 

@@ -12,9 +12,10 @@ use super::parcel::Field;
 pub enum Checked {
     /// The application offers no digest.
     NoDigest = 0,
-    /// The members cannot be expected to agree on a digest of this member's kind.
+    /// No digest in the log can check this state, for example because the other builds compute theirs
+    /// differently.
     NotComparable = 1,
-    /// The state has yet to match a digest in the log. A digest that fails leaves it so.
+    /// The state has yet to match a digest in the log. This includes a state whose digest function fails.
     Unchecked = 2,
     /// The state has matched a digest in the log, or nothing has been put into it yet.
     Matched = 3,
@@ -48,7 +49,7 @@ impl Field for Checked {
             1 => Checked::NotComparable,
             3 => Checked::Matched,
             4 => Checked::Contradicted,
-            // The value of a later release does not count either.
+            // An unknown value comes from a later release. To be safe, the set does not rely on that state.
             _ => Checked::Unchecked,
         })
     }

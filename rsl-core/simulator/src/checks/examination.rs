@@ -1,5 +1,6 @@
-//! The examination: every healed member must be ready, report to the others, read, forward, and take over.
-//! Catching up is not enough.
+//! Checks that each member really works after all faults have ended, and has not merely caught up. Each gets
+//! the same tasks in turn: become ready, report to the others, read, forward a write, and take over as
+//! primary.
 
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ enum Task {
 
 impl World<'_> {
     pub(crate) fn begin_examination(&mut self) {
-        // No examination with a liar: it need not work, and can keep others from working.
+        // A member that reports wrong values (`misreport.rs`) need not work, and can keep others from
+        // working.
         if self.misreport.is_some() {
             self.excuse(Excuse::WrongValue, "liveness");
             self.phase = Phase::Done;

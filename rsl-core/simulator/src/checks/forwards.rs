@@ -1,7 +1,8 @@
 //! The check that a forwarded request gets its answer while the primary stays the same [V7-39].
 //!
-//! A member owes that answer once the primary has told it the decree of the request, whether the member then
-//! receives that decree's vote or fetches it.
+//! A secondary forwards requests in batches, and the primary replies with the decree of each batch (its
+//! *place*). From then on the secondary must answer those requests, whether it receives that decree's vote
+//! from the primary or fetches it later.
 
 use std::collections::BTreeMap;
 

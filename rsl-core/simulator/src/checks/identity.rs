@@ -1,5 +1,5 @@
-//! The identity of the set: all replicas of this library agree on one, even beside legacy replicas, and none
-//! of them is ever taken for a stranger [V7-26] [V7-27].
+//! Checks the set's *identity*, the random id that tells it from other sets. All replicas of this library
+//! must agree on one, even beside legacy replicas, and none may reject another as foreign [V7-26] [V7-27].
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Lasting faults. One sound majority is healed and connected, and all other members may stay broken. That
-//! majority has to serve within ten election delays plus the time of its transfers, without an operator.
+//! Checks that a majority serves while the other members stay broken (an *outage*). The majority is connected
+//! and has lost no data. It must answer within ten election delays plus the time of its transfers, without an
+//! operator.
 
 use std::time::Duration;
 

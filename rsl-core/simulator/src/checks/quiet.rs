@@ -1,5 +1,8 @@
-//! The end of a run without faults: the library's own work must keep to its share under a light load, and
-//! must end in an idle set.
+//! Checks that the library does not keep itself busy, as it would if each digest or checkpoint caused the
+//! next.
+//!
+//! This is the last phase of a run, and has no faults. Under a light load, digests must stay within their
+//! documented share of the time. Then the load ends, and the set must stop writing.
 
 use std::time::Duration;
 

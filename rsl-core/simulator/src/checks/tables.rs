@@ -1,4 +1,4 @@
-//! The check that a replica remembers nothing longer than its owner lasts.
+//! Checks for leaks: a replica must forget what it knows about a connection when that connection ends.
 
 use super::checker::Violation;
 use crate::world::network::End;

@@ -1,8 +1,10 @@
-//! Who could know that a directory has lost data. The simulator tracks this from the messages that it
-//! delivers.
+//! Decides whether a set could have detected that a member's directory has lost data.
 //!
-//! A loss is injected whether or not anybody could know. This account says which excuse it has, until a slip
-//! hands that question to `faults/belonging/account.rs`.
+//! An old copy of a directory looks intact. Only a *witness* can expose it: another member that remembers a
+//! newer `Summary` from it. The simulator tracks the witnesses from the messages that it delivers.
+//!
+//! If some majority has no witness, no implementation could be safe, so the run is excused. After an
+//! operator's mistake that can fork the history, `faults/belonging/account.rs` decides this instead.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +23,8 @@ pub(crate) struct Witnesses {
     /// For each other node: its run that received the last summary, when that was, and the generation and
     /// decree in the summary.
     told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
-    /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its
-    /// last decree.
+    /// Set while the node runs on an old directory and has not noticed that. Holds the directory's
+    /// configuration, its generation and its last decree.
     old: Option<(u32, (u64, Decree))>,
     /// Too few members could notice that the directory is old.
     is_unnoticed: bool,
@@ -110,8 +112,8 @@ impl World<'_> {
         }
     }
 
-    /// After a turn, ends the excuses of a loss that is over. A directory that is in doubt votes again only
-    /// after a proper admission.
+    /// After a turn, ends the excuses of a loss that is over. That includes a loss that the member has
+    /// noticed, because it then catches up before it votes.
     pub(crate) fn watch_witnesses(&mut self, node: usize) {
         let known = &mut self.nodes[node];
         let is_in_doubt = known.process.as_ref().is_some_and(|run| run.must_relearn());

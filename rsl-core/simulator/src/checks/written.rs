@@ -1,4 +1,7 @@
-//! The least that a directory's `progress.dat` must show about the end of its log [HARD-398].
+//! Predicts whether a replica can notice by itself that its log was shortened [HARD-398].
+//!
+//! A replica records in `progress.dat` how far its log reaches, but only a few times a second. This module
+//! computes the least that the file must show. A log that ends before that point has to be detected.
 
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
-//! Who counts as a member of a set, and of which history, when an operator makes *slips*.
+//! Simulates an operator's mistakes (*slips*) that confuse which machine belongs to which set. Examples are a
+//! restored snapshot, a wrong list of members, and a *twin*: a second process with a member's id.
 //!
-//! After a slip an id may occur twice, members may have different lists, and histories may fork for good
-//! reasons. The checker's rules about the one history then have no meaning, so the first slip that is
-//! injected ends them: the run is *mixed up*. The rules below hold throughout a run with slips. They judge by
-//! what clients and operators see, and the simulator decides from its own records whether any member could
-//! have noticed a slip. Everything else runs as usual: the processes, the network, the clients and the other
-//! faults.
+//! The usual checks assume that there is one history. After a slip, even a correct library may let the
+//! history fork. So the first slip turns those checks off, and the run is then called *mixed up*.
+//!
+//! The rules below hold throughout a run with slips, and use only what clients and operators see. The
+//! simulator's own records (the *account*) say whether any member could have noticed a slip. The processes,
+//! the network, the clients and the other faults run as usual.
 //!
 //! | file | duty |
 //! |---|---|

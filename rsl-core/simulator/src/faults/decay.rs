@@ -1,5 +1,5 @@
-//! Files that go bad under a running member, and saves that hang. Also checks that a member stops offering a
-//! checkpoint in which a transfer has met damage [XFER-56].
+//! Damages the files of a running member, and makes saves hang. Also checks that a member stops offering a
+//! checkpoint once it has found damage while sending it [XFER-56].
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use rsl_core_protocol::wire::Message;
 
 /// How often a hung save checks whether it may continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The first check of the directory withdraws a checkpoint. An earlier message may still wait for the log.
+/// After this many checks of its directory, a member must no longer offer a damaged checkpoint. The first
+/// check withdraws it, but a message from before may still be waiting for a log write.
 const CHECKS_TO_WITHDRAW: u32 = 3;
 
 #[derive(Debug)]
@@ -64,7 +65,8 @@ impl World<'_> {
         true
     }
 
-    /// Runs before `source` answers a learn request. Damage at a random place is seldom read by anybody.
+    /// Damages a file just before `source` sends it, because damage at a random place is seldom read by
+    /// anybody.
     pub(crate) fn rot_before_transfer(&mut self, source: End, request: &Message) {
         let decree = request.header().decree;
         let is_checkpoint = matches!(request, Message::FetchCheckpoint(_));

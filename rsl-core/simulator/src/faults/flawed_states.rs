@@ -1,5 +1,8 @@
-//! Mistakes of a service that no new version announces: a store that loses data, and a digest that fails.
-//! All other faults of the plan continue, and the healing corrects the service [V7-58].
+//! Plants bugs in the service, and checks that the library does not rely on the affected member [V7-58].
+//!
+//! Either the service's database silently loses data (a *spoiled store*), or its digest function fails.
+//! Unlike in `releases.rs`, the service's version stays the same. The bug is corrected when the other faults
+//! end.
 //!
 //! | rule | broken when |
 //! |---|---|

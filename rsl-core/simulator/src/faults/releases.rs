@@ -1,5 +1,6 @@
-//! A new build of the service, which an operator rolls out as the manual says and takes back. All other
-//! faults of the plan continue.
+//! Simulates a rolling upgrade of the service and its rollback, as the manual describes them. The new build
+//! usually has a bug that makes its state wrong (*spoils* it). That state must not spread to members with the
+//! earlier build. All other faults of the plan continue meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! A legacy member is swapped to this library, swapped back, perhaps re-imaged while it is legacy, and
-//! swapped again [V7-48].
+//! Simulates an operator who replaces (*swaps*) a member's legacy library by this one, goes back, and swaps
+//! again. In between, the machine may be re-imaged, which loses the files that only this library
+//! writes [V7-48].
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The settings that ship, and members whose settings differ.
+//! Lets some runs use the library's real default settings instead of random ones, and lets the members of
+//! some runs have different settings. A *ported* service, which comes from the legacy library, has other
+//! defaults than a *new* one.
 
 use std::time::Duration;
 

@@ -25,8 +25,8 @@ pub(crate) struct Durations {
 }
 
 impl Durations {
-    /// The longest time for which a checkpoint stops execution: its save, its proof with two digests, and the
-    /// digest that covers it.
+    /// The longest time for which a checkpoint stops execution: the save, the trial load with a digest before
+    /// and after, and the digest that the members must agree on before it is published.
     pub(crate) fn checkpoint(&self) -> Duration {
         self.save + self.load + self.digest * 3
     }

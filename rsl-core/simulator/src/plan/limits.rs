@@ -1,4 +1,5 @@
-//! Small limits, and the faults that fill tables: a run is too short to reach the limits that ship.
+//! Draws small capacities for the replicas' tables and queues, and faults that fill them. A run is too short
+//! to reach the real limits, so the code for a full table would otherwise never run.
 
 use std::time::Duration;
 

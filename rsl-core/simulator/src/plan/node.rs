@@ -1,4 +1,4 @@
-//! The settings of the node around the engine.
+//! Draws the settings that belong to a replica's node and not to its consensus engine, such as queue limits.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What a new service adds to a ported one: fast fail-over, leases, forwarded requests, and a state on disk.
+//! Draws the features of the simulated service, such as fast fail-over, leases, forwarded requests and a
+//! state on disk. Also draws the bugs that are planted in the service.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! An operator's slips: a few episodes, each a series of steps at random times. `faults/belonging.rs`
-//! performs and judges them.
+//! Draws an operator's mistakes (*slips*). A run has a few *episodes*, each a series of steps at random
+//! times, such as: take a snapshot, stop the machine, put the snapshot back. `faults/belonging.rs` performs
+//! the steps and checks the result.
 
 mod episodes;
 

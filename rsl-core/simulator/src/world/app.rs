@@ -1,4 +1,5 @@
-//! The application: the state machine of the host contract, so that states of all hosts can be compared.
+//! The simulated application. Like the test hosts of `rsl replica`, it counts and hashes its requests, so
+//! that states can be compared.
 
 use std::io::{Read, Write};
 

@@ -1,5 +1,5 @@
-//! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped
-//! ones.
+//! Simulates an operator who changes the members in a single step. Where the set cannot tell a new directory
+//! from a wiped one, the operator also allows it to vote, as `rsl vouch` does.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;

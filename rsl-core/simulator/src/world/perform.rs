@@ -1,4 +1,4 @@
-//! The turns of a node, and its actions.
+//! Runs a simulated node for one iteration of its loop (a *turn*), and performs the actions that it returns.
 
 use std::time::Duration;
 

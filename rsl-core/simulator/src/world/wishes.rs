@@ -1,5 +1,6 @@
-//! Operators give wishes to any member, through the entrance of the tool. They repeat, interrupt and cancel
-//! them, and work two at a time. The nodes take all steps [V7-56].
+//! Simulates operators who request membership changes (*wishes*) at any member, as `rsl member` does. They
+//! repeat, interrupt and cancel their requests, and sometimes two work at once. The nodes take all steps, and
+//! this module checks those steps and the answers [V7-56].
 //!
 //! | rule | broken when |
 //! |---|---|

@@ -1,7 +1,11 @@
 //! Lets an operator move a member from that member's new machine.
 //!
-//! The others drop the packets of a member that has moved, so it cannot offer a wish. It passes its own move
-//! to one of them through the learn port. That one makes the same checks as for a command [V7-66].
+//! The admin socket is local, so the operator may reach only the member that has moved. That member cannot
+//! request the change in the usual way, because the others drop packets from an unlisted address. Instead:
+//!
+//! 1. It sends `OwnMove` to the learn port of another member.
+//! 2. That member sends the request back to the new address, to confirm that an operator has ordered it.
+//! 3. It then requests the change, with the same checks as for an operator's command [V7-66].
 
 use std::time::Duration;
 
@@ -30,7 +34,8 @@ impl Administration {
     fn pass_to(&self, other: &Node, edit: &Edit) -> Option<Answer> {
         let own = self.replica.node().id;
         let other = self.replica.shared().resolved.lock().get(&other.id).unwrap_or(other).clone();
-        // The other member's list counts, because this one may have been started with a corrected list.
+        // Compare with the other member's list, because this member's own may already contain the new
+        // address.
         let Answer::Wanted(theirs) = self.ask_at(&other, &Request::Wanted, CONTACT_TIMEOUT)? else {
             return None;
         };

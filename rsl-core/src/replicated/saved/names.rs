@@ -1,9 +1,11 @@
 //! Finds the values of a checkpoint for which the state has no field [V7-60].
 //!
 //! A plain struct tells its deserializer which values it ignores. With `tag`, `untagged` or `flatten`,
-//! `serde` first copies all values into a buffer, and tells nobody which of them it uses. One rule covers
-//! both: a name that was ignored or buffered is unknown if the loaded state saves it less often at the same
-//! place.
+//! `serde` first copies all values into a buffer, and tells nobody which of them it uses.
+//!
+//! So the load counts each name that it reads, and the loaded state is then serialized again to count the
+//! names that it writes. If the checkpoint has `accounts.credit` three times and the loaded state never, that
+//! value was lost. Only names that were ignored or buffered are reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

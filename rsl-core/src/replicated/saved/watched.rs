@@ -1,4 +1,5 @@
-//! Stands between a deserializer and a type, changes nothing, and tells [`Names`] what the type reads.
+//! Wraps a deserializer, and reports to [`Names`] which field names a type reads or ignores. That reveals
+//! saved values that a load would drop. The data passes through unchanged.
 //!
 //! The crate `serde_ignored` works in the same way, but misses all values that `serde` buffers.
 

@@ -1,5 +1,10 @@
 //! Handles a gap in the logs, and the log records after it, when the only checkpoint that covers the gap is
 //! damaged [HARD-374].
+//!
+//! A gap is normal: a member whose log ended at decree 100 copies checkpoint 500, and continues its log at
+//! 501. If that checkpoint is damaged later, a restart can execute only up to 100. It still reads the records
+//! from 501 on, to learn what the member has promised and accepted. The member must fetch those decrees again
+//! (*relearn* them) before it votes.
 
 use super::Replay;
 use super::records::{CurrentLog, promise_of_next_configuration};

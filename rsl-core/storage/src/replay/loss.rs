@@ -1,5 +1,8 @@
 //! Detects log files that are missing, emptied or shortened, even if the remaining files show no damage. The
 //! replica then votes only when the engine has evidence that nothing is missing [HARD-395] [HARD-398].
+//!
+//! The main evidence is the progress file, which records a decree that the log has reached. If it says 500
+//! and the log ends cleanly at 300, acknowledged votes are missing.
 
 use super::{Help, Replay};
 use crate::format::{FileName, Progress, Promise};

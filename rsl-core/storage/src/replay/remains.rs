@@ -1,5 +1,6 @@
-//! Gathers facts from the intact records after the damage in a log: promises, chosen decrees, the members,
-//! and perhaps the newest vote.
+//! Reads the intact records that follow a damaged part of a log (the *remains*). They cannot be executed,
+//! because earlier decrees are missing. But they show which ballot the member has promised, and how much it
+//! must fetch again before it may vote.
 
 use std::io;
 

@@ -1,5 +1,6 @@
-//! Looks for evidence that a directory's logs do not continue the history of a backup. A backup does not
-//! store its set's identity, so the only evidence is in the log entries near the backup's decree.
+//! Keeps `rsl restore --logs` from combining a backup with the logs of another set. A backup does not store
+//! its set's identity, so this module compares the timestamps, ballots and configuration numbers near the
+//! backup's decree. Finding no contradiction does not prove that both belong together.
 
 use super::chosen::read_chosen;
 use super::cut::LogsAfter;

@@ -1,8 +1,11 @@
 //! Compares the addresses in lists of members [V7-66].
 //!
-//! The *address* of an entry is where the others look first: its IP address, or without one its host name,
-//! and its two ports. An operator's entry is [`completed`] once. If its address then differs from the listed
-//! one, the member moves.
+//! The *address* of a member's entry is its IP address and its two ports. If the entry has no IP address, the
+//! host name takes its place. A change of the address is a *move*, and needs extra checks.
+//!
+//! An operator may omit fields, so the given entry is first [`completed`] from the listed one. If member 2 is
+//! listed with 10.0.0.2 and the name `b`, then `2@b:4000` with the same ports is no move, but
+//! `2@10.0.0.9:4000` is.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,7 +23,8 @@ pub fn is_move(old: &Node, new: &Node) -> bool {
     address(old) != address(new)
 }
 
-/// Whether `new` still lists the address of `old`, if only as the host name beside an IP address.
+/// Whether `new` still contains the address of `old`. That is also so if `old` has only a host name, and
+/// `new` adds an IP address to it.
 pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
     !is_move(old, new) || (old.ip.is_unspecified() && !is_move(old, &Node { ip: old.ip, ..new.clone() }))
 }
@@ -31,7 +35,7 @@ pub fn is_same_place(one: &Node, other: &Node) -> bool {
     stays_reachable(one, other) || stays_reachable(other, one)
 }
 
-/// Whether two entries are stored alike, apart from the vote.
+/// Whether two entries have the same IP address, host name and ports.
 pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
     !is_move(one, other) && (one.ip, one.host()) == (other.ip, other.host())
 }
@@ -69,20 +73,23 @@ impl HostNames {
         all.iter().all(|ip| ip.is_ipv6() == is_ipv6).then_some(is_ipv6)
     }
 
-    /// Such members connect to each other from addresses that are not listed, so their messages are dropped.
+    /// Whether one member has only IPv4 addresses and the other only IPv6 addresses. They would connect to
+    /// each other from addresses that are not listed, so their messages would be dropped.
     fn are_apart(&self, one: &Node, other: &Node) -> bool {
         self.is_ipv6(one).zip(self.is_ipv6(other)).is_some_and(|(one, other)| one != other)
     }
 
-    /// A member that the added or moved member `new` has to work with, and that has only the other address
-    /// family. `has_steps` says that the present voters lead the set to `wanted`.
+    /// Returns a member that the added or moved member `new` must reach but cannot, because one has only IPv4
+    /// and the other only IPv6. `has_steps` is true for a stepwise change, in which the present voters must
+    /// reach the wanted members too.
     pub(crate) fn of_other_family(
         &self,
         new: &Node,
         [present, wanted]: [&MemberSet; 2],
         has_steps: bool,
     ) -> Option<MemberId> {
-        // A member that is cut off already must not hinder the repair of a mixed set.
+        // Ignore a member that the majority already cannot reach. Otherwise a set with both address families
+        // could not be repaired.
         let is_cut_off = |node: &Node| {
             let is_near = |id| present.get(id).is_some_and(|voter| !self.are_apart(node, voter));
             present.get(node.id).is_some_and(|old| !is_move(old, node)) && !present.has_majority(is_near)

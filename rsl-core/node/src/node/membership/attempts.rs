@@ -1,5 +1,8 @@
-//! The attempts of a leaving primary to hand over. They outlast its terms, because giving an early vote and
-//! taking it back each begin a new configuration [V7-56].
+//! Tracks the handovers that a primary tries when a membership change removes or demotes it [V7-56].
+//!
+//! Such a primary must first make another member the primary. If that successor does not take over, the
+//! primary pauses and tries the next one. This record is kept across elections, because an attempt can itself
+//! cause some: making the successor a voter, and undoing that, each begin a new configuration.
 
 use std::time::Duration;
 
@@ -9,7 +12,7 @@ use crate::engine::Event;
 use crate::node::context::Context;
 use crate::types::{Instant, MemberId, MemberSet, RareBranch};
 
-/// The time between two orders to the engine for one attempt. No attempt counts as failed any sooner.
+/// How often a running attempt is checked, and its order to the engine renewed.
 const ORDER_INTERVAL: Duration = Duration::from_secs(1);
 /// An attempt disturbs the clients, so the pause before the next one grows by this much with each failure.
 const PAUSE_STEP: Duration = Duration::from_secs(2);
@@ -17,7 +20,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    /// The members for which the attempts are made.
+    /// The target list of the membership change. Another target resets the record.
     wanted: MemberSet,
     /// The successor of the running attempt, and the time of the last order to the engine.
     running: Option<(MemberId, Instant)>,
@@ -36,7 +39,8 @@ impl Attempts {
         }
     }
 
-    /// Follows the running attempt, at a member that is still the primary. Returns whether it continues.
+    /// Renews the running attempt, or records that it has failed. Returns whether it is still running. Called
+    /// only while this member is the primary.
     pub(super) fn follow(&mut self, cx: &mut Context, now: Instant, wanted: &MemberSet) -> bool {
         if !is_same(wanted, &self.wanted) {
             *self = Attempts { wanted: wanted.clone(), ..Attempts::default() };

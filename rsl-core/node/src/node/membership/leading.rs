@@ -33,7 +33,8 @@ pub(super) struct Leading {
     /// one, because it may have crashed just before, or its disk may have failed.
     due_since: Option<Decree>,
     attempts: Attempts,
-    /// The early voter of a wish that could not be recorded, with the number of its configuration.
+    /// The successor that was promoted ahead of the last step (see `step.rs`), and the number of that
+    /// configuration. It is kept here only if the set could not record the change.
     unrecorded_voter: Option<(u32, MemberId)>,
 }
 
@@ -141,7 +142,7 @@ impl Leading {
         let is_forced = offer.is_some_and(|offer| offer.is_forced);
         let lacks_non_voting = |member| has(member, Announcement::OPERATIONS) == Some(false);
         let early_voter = match self.unrecorded_voter {
-            // Beside such a member, no vote may be taken back.
+            // While a member's release lacks non-voting members, no voter can be made non-voting again.
             _ if lists.present.nodes.iter().any(|node| lacks_non_voting(node.id)) => None,
             Some((number, member)) if number == lists.number && votes(&lists.present, member) => Some(member),
             _ => lists.early_voter(),

@@ -192,7 +192,8 @@ impl Change {
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
         let Some(known) = self.present.get(node.id) else { return false };
-        // A service's own list is not completed, and may have its members with or without resolved names.
+        // Unlike an operator's entries, those of a service are used as given. The same member may appear in
+        // them with or without the IP address of its host name.
         if self.check == Check::Moved { !is_move(known, node) } else { is_same_place(known, node) }
     }
 
@@ -358,7 +359,8 @@ impl Change {
         Ok(())
     }
 
-    /// Refuses the change if it would strand a member. `announced` has the features of those that answered.
+    /// Refuses the change if a member's release lacks a feature that the set would use. `announced` has the
+    /// features of those that answered.
     fn check_releases(&self, state: &NodeState, announced: &[(MemberId, u64)]) -> Result<(), ChangeRefused> {
         let usage = Usage {
             is_pipelining: state.progress.is_pipelining(),
@@ -370,9 +372,11 @@ impl Change {
         let known = |member| answer(member).or_else(|| remembered.get(&member).copied());
         let lacks = |member, obstacle: Obstacle| {
             let features = match obstacle {
-                // The steps of a wish have non-voting members of their own, so the primary judges each step.
+                // A stepwise change makes new members non-voting for a while, so the primary checks this at
+                // each step.
                 Obstacle::NonVotingMembers if self.goal.is_some() => None,
-                // A forced change may pass over a silent member, so `review` judges those.
+                // `review` checks the members that have not answered, because a forced change may ignore
+                // them.
                 Obstacle::NonVotingMembers if self.wanted().contains(member) => answer(member),
                 _ => known(member),
             };

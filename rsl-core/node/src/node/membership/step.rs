@@ -1,8 +1,12 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target
 //! members [V7-56].
 //!
-//! Nothing here predicts whether the wanted voters could lead. A leaving primary hands over to one of them,
-//! which gets an *early vote* for that if it has none. Only a primary that stays takes the last step.
+//! For example, to replace the primary A of the set A, B, C by D: D joins without a vote and catches up, A
+//! hands over to B, and B promotes D and removes A in one step. The last step is left to a primary that
+//! stays, which proves that the new voters have a member that can lead.
+//!
+//! If the successor is not a voter yet, as when all members are replaced, it is promoted ahead of the others.
+//! That is called an *early vote*, and is undone if the handover fails.
 
 use super::addresses::{is_same_entry, stays_reachable};
 use super::judge::{Lists, votes};
@@ -79,8 +83,8 @@ fn must_hand_over(wanted: &MemberSet, facts: &Facts<'_>) -> bool {
     !votes(wanted, facts.primary) && !facts.is_forced
 }
 
-/// Chooses the next step of a membership change. An early vote serves one handover, and does not outlast a
-/// wait.
+/// Chooses the next step of a membership change. If a successor has an early vote and the change has to wait,
+/// the next step takes that vote back.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Some(successor) = facts.early_voter.filter(|member| *member != facts.primary) else {
         return step_forward(lists, wanted, facts);
@@ -110,8 +114,8 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
         change(MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() })
     };
     if !moving.is_empty() {
-        // All at once, because two members may have traded addresses. One by one, if the others would be no
-        // majority meanwhile.
+        // Try to move all members at once, because two of them may have traded addresses. If the members that
+        // stay in place are no majority, move one at a time.
         let mut steps = std::iter::once(&moving[..]).chain(moving.chunks(1)).map(move_of);
         return steps.find(|step| matches!(step, Step::Change(_))).unwrap_or_else(|| move_of(&moving));
     }
@@ -160,8 +164,8 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     }
 }
 
-/// The step of a leaving primary, which tries the wanted voters in turn. `None` if the release of the next
-/// one could not finish the change.
+/// The next step of a primary that must hand over. It tries the wanted voters in turn. Returns `None` if the
+/// successor runs a release that could not finish the change, so that this primary finishes it.
 fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
     // A primary that has the early vote itself gives no second one, and returns the leadership instead.
     let voters = if facts.early_voter.is_some() { present } else { wanted };

@@ -1,5 +1,9 @@
 //! Decides when a set turns on pipelining (several votes in flight, protocol version 7). Legacy members
 //! cannot participate afterwards.
+//!
+//! An existing set needs the setting `pipelining`, and waits until all members are known to support it. With
+//! `found_with_pipelining`, a new set turns it on at its first election, unless one of its first members (the
+//! *founders*) appears to run the legacy library.
 
 use std::time::Duration;
 

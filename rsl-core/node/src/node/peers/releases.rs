@@ -1,8 +1,9 @@
 //! The one list of features that the legacy library or an earlier release lacks.
 //!
-//! A member is stranded if its library lacks a feature that the set uses. A change of the members that would
-//! strand one is refused. A new set can only warn, because a majority of the founders starts without waiting
-//! for the others. A stranded legacy member logs nothing useful itself.
+//! A member is *stranded* if its library lacks a feature that the set uses. An example is a legacy member in
+//! a set with IPv6 addresses. A membership change that would strand a member is refused. When a set is first
+//! started (*founded*), the members can only warn, because a majority starts without waiting for the rest.
+//! The warning has to come from them, because a legacy member logs nothing useful itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -80,7 +81,8 @@ pub(crate) struct Conflict {
     pub(crate) obstacle: Obstacle,
     /// The member whose entry uses the feature.
     cause: Option<MemberId>,
-    /// Whether the set counts on a vote that the obstacle prevents. It makes a promotion a new conflict.
+    /// Whether the member is a voter that the obstacle keeps from voting. Because of this field, promoting a
+    /// stranded member counts as a new conflict.
     costs_vote: bool,
 }
 
@@ -130,9 +132,11 @@ impl Usage<'_> {
         conflicts(meanwhile).into_iter().find(|conflict| {
             let is_new = !before.contains(conflict);
             match conflict.obstacle {
-                // A second majority is never acceptable, and any other number of voters could allow one.
+                // A member that counts non-voting members as voters could form a second majority. So even an
+                // existing conflict is tolerated only in a change that resolves a conflict.
                 Obstacle::NonVotingMembers => is_new || !is_remedy,
-                // These only keep a member from working, which may happen on the way to their removal.
+                // These conflicts only keep one member from working. A new one is tolerated if it is
+                // temporary, and the change removes its cause or resolves another conflict.
                 Obstacle::Pipelining | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
                     let is_removed = conflict.cause.is_some_and(|cause| !wanted.contains(cause));
                     is_new && (after.contains(conflict) || !(is_remedy || is_removed))

@@ -1,7 +1,8 @@
-//! Warns a healthy member that the list in its settings would be a danger after the loss of its disk.
+//! Warns if the list of members in a replica's settings is so outdated that a lost disk could split the set.
 //!
-//! A directory with a later configuration overrules that list. An empty directory does not, and its member
-//! asks only the listed members whether the set has a history [V7-54].
+//! Suppose that a set has grown from member A to A, B and C, but A's settings still list only A. That is
+//! harmless while A's directory holds the later configuration. After losing its disk, however, A would ask
+//! only the listed members whether the set exists, and would start (*found*) a second, empty set [V7-54].
 
 use crate::node::context::Context;
 use crate::types::{Instant, MemberId, MemberSet};

@@ -1,5 +1,9 @@
 //! Sends the periodic summaries of this member's configuration and history, and compares the histories that
 //! the members report.
+//!
+//! A `Summary` says how far the sender's log is durable, and carries checksums of its committed entries. From
+//! the former, the others can later tell that the sender has lost data (`generations.rs`). From the latter,
+//! they can tell that its history differs from theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

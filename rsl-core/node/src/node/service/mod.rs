@@ -1,5 +1,5 @@
-//! The reports that the nodes of a `Replicated` exchange about their applications, and the decisions based on
-//! those reports.
+//! The event loop's part of a service on `Replicated`. The members exchange reports about their applications:
+//! versions, clocks, digests and checksums of answers. The submodules make the decisions that rest on them.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,5 +1,9 @@
 //! Keeps older builds from receiving the checkpoints and states of a newer build, until the version of the
 //! set has risen [V7-63].
+//!
+//! During a rolling upgrade of the service, the set keeps the old version until all members run the new
+//! build. An old build cannot load what a new one saves. So an upgraded member offers its last old checkpoint
+//! instead of its newest, and a primary without a suitable source saves its own checkpoints.
 
 use std::mem;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,9 @@
 //! Finds the majority's clock for new requests, and warns when this machine's clock or the time of the set is
 //! wrong [V7-51].
+//!
+//! The *majority's clock* is the latest time that the clocks of a majority of the voters have reached. Of
+//! 10:00, 10:01 and 17:00 it is 10:01, so one wrong clock does no harm. Requests are stamped with it, and the
+//! latest stamp in the log is the *time of the set*.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Detects that the state objects from the application's factory share their data. Verifying a checkpoint by
 //! loading it into a new object would then overwrite the live state [V7-59].
+//!
+//! That happens, for example, if all objects hold the same `Arc` or use a global table. To notice it, the
+//! library keeps the factory's first object empty, as a *canary*. If the output of the canary's `save` ever
+//! changes, another object has written to its data.
 
 use std::io::{self, Write};
 

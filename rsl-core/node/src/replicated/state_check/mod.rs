@@ -1,4 +1,5 @@
-//! Asks the application for the facts that the crate's `state_check` judges.
+//! The checks of the state that call the application. The crate's top-level `state_check` describes the whole
+//! check, and draws the conclusions.
 //!
 //! | file | job |
 //! |---|---|

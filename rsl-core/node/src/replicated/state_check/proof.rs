@@ -1,5 +1,8 @@
 //! Verifies a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the
 //! saved state [V7-59].
+//!
+//! This trial load is called a *proof*. It finds a field that `save` or `load` forgets while the log that
+//! could restore the field still exists.
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};

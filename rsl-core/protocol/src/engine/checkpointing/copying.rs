@@ -1,4 +1,6 @@
-//! When a primary copies another member's checkpoint instead of saving its own.
+//! Lets a primary copy a checkpoint from another member, because saving its own would pause its application
+//! and so its clients. The primary polls the members' status until one has a checkpoint that is new enough,
+//! and then fetches it in the background.
 
 use std::net::SocketAddrV4;
 
@@ -59,8 +61,8 @@ impl Checkpointing {
         from: SocketAddrV4,
         log: &LogRange,
     ) {
-        // A checkpoint for the oldest request is copied too. If requests arrive faster than the secondaries
-        // save, no checkpoint ever reaches the newest request.
+        // Accept a checkpoint that satisfies only the oldest open request. Waiting for the newest would never
+        // end if requests arrive faster than the secondaries save.
         let oldest = self.first_copy_at.max(self.current().0.next());
         let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at.min(oldest));
         // After a failure, wait, and then prefer another source.

@@ -7,7 +7,8 @@ use crate::engine::context::Context;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId};
 
-/// A founder delays its first election by this much for each founder that has a higher id.
+/// In a new set, each member (*founder*) delays its first election by this much for each voter with a higher
+/// id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
 /// The election timer. When it fires, a secondary asks the other members for their status, and may then start

@@ -1,5 +1,5 @@
-//! Long messages on slow links. While a long message is being transmitted, no timer treats the lack of other
-//! messages as a failure.
+//! Prevents needless elections while a long message crosses a slow link. Heartbeats and acknowledgements
+//! queue up after such a message, so each transmitted part of it counts as proof that the peer is alive.
 
 use std::collections::BTreeSet;
 

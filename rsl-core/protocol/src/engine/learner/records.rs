@@ -1,4 +1,8 @@
 //! Handles the log records that are fetched from another member [XFER-14].
+//!
+//! A replica that catches up reads the log of another member (the *source*) from its own newest decree on.
+//! Each vote must continue the local log, or the fetch ends. This file has the rules for protocol versions 1
+//! to 6. The votes of version 7 name their predecessor, are called *linked*, and go to `linked.rs`.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,13 @@
-//! Tracks the members that stopped responding while this replica was fetching from them. They are tried last,
-//! because each has already wasted a receive timeout [XFER-53].
+//! Makes a replica that catches up prefer the members that have not failed it in an earlier fetch [XFER-53].
+//!
+//! The replica asks all members for their status (a *status round*), and fetches from one that is ahead (the
+//! *source*). A source is *silent* if the last fetch from it timed out, or was cancelled for an election. A
+//! member with a hung disk, for example, answers status queries at once but sends no log. If the replica
+//! always chose the quickest answer, it would never catch up.
+//!
+//! The silent sources therefore form a queue, and a member's *rank* is its index there. A lower rank is
+//! better, and a member outside the queue (rank `None`) is best. If A and then B have timed out, the replica
+//! prefers C, then A, then B.
 
 use std::time::Duration;
 
@@ -13,28 +21,24 @@ const MIN_WAIT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
-    /// The members that stopped responding during their last transfer, oldest first. Each member is avoided
-    /// until the given time.
+    /// The queue of silent sources, best rank first. Each has the time until which `avoids` is true for it.
     members: Vec<(MemberId, Instant)>,
-    /// When a member was last added to `members` because it stopped responding during a fetch.
+    /// When a member was last added to the queue.
     added_at: Option<Instant>,
-    /// The source most recently added to `members`. Set only if it was added because an election cancelled
-    /// its transfer, rather than because of a timeout.
+    /// The last source whose fetch was cancelled for an election, until it is asked again. It has not timed
+    /// out, so its invitations are still accepted.
     given_up: Option<MemberId>,
-    /// The member whose fetch was most recently cancelled by an election. Unlike `given_up`, this field stays
-    /// set when a new fetch from that member starts.
+    /// Like `given_up`, but never cleared. It shows whether the same source is cancelled twice in a row.
     spared: Option<MemberId>,
     wait: Wait,
 }
 
-/// Tracks the wait for a better member to fetch from. The source is chosen from the first replies to a round
-/// of status queries, and those replies may come from members that timed out in an earlier fetch. The replica
-/// then waits one round for a better source. In the next round, it accepts any source that is at least as
-/// good as the best of the previous round.
+/// Limits the wait for a better source. Suppose that only the silent source B has answered so far. The
+/// replica then lets this status round pass, because C may still answer. If C does not, the replica accepts
+/// B, or any better source, in the next round.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
-    /// The best rank among the members that this replica could have fetched from in the last round of status
-    /// queries. A lower rank is better.
+    /// The best rank that was on offer in the previous status round, and in the current one.
     last_round: Option<usize>,
     this_round: Option<usize>,
 }
@@ -63,16 +67,16 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
-        // The fetch may have been cancelled before `member` could reply. So after its first cancellation,
-        // `member` is still preferred to the members that timed out.
+        // `member` may just have had no time to reply, so it moves to the front of the queue. After a second
+        // cancellation in a row, it stays at the back.
         if self.spared.replace(member) != Some(member) {
             self.members.rotate_right(1);
         }
     }
 
-    /// Returns true if invitations from `member` are ignored because a transfer from it timed out. They are
-    /// ignored only until other members have had time to send invitations, because `member` may be the only
-    /// one that sends any.
+    /// Whether to ignore an invitation (Join message) from `member`, which would start another fetch from it.
+    /// After a timeout, the other members get a chance to invite this replica first. That wait is short,
+    /// because `member` may be the only one that invites it.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
         let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
@@ -89,8 +93,7 @@ impl SilentSources {
         self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }
 
-    /// Removes `member` from the list of members that timed out during a fetch, because a new fetch from it
-    /// begins.
+    /// Removes `member` from the queue, because a new fetch from it begins.
     pub(super) fn ask(&mut self, member: MemberId) {
         self.members.retain(|(silent, _)| *silent != member);
         self.given_up.take_if(|known| *known == member);
@@ -107,9 +110,8 @@ impl SilentSources {
         self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
-    /// Selects the members to fetch from. Returns the `candidates` that have not timed out in an earlier
-    /// fetch. If all have timed out, returns the one whose timeout is oldest. Returns `None` if the caller
-    /// should wait for a better source. `may_come` is true if more status replies may arrive.
+    /// Returns the `candidates` with the best rank, or `None` if the caller should wait for a better source.
+    /// `may_come` is true if more status replies may arrive.
     pub(super) fn best(
         &mut self,
         cx: &Context,

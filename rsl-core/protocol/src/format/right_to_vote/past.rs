@@ -84,9 +84,10 @@ impl Past {
         u32::from_le_bytes([features.to_le_bytes()[0], a, b, c])
     }
 
-    /// Builds `releases` from the members' features. A member gets a second entry for its second byte of
-    /// features, unless that is zero, which would mark a legacy member. Those entries come last, because
-    /// release 1.2.0 reads a member's first entry, and a full file drops the end of the list.
+    /// Builds `releases` from the members' features. An entry holds one byte of features, so a member with
+    /// higher bits gets a second entry. No second entry is zero, because a zero marks a legacy member. The
+    /// second entries come last, because release 1.2.0 reads a member's first entry, and a full file drops
+    /// the end of the list.
     #[must_use]
     pub fn releases_of(members: impl IntoIterator<Item = (MemberId, u64)>) -> Vec<u32> {
         let mut entries = Vec::new();

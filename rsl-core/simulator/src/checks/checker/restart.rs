@@ -1,4 +1,5 @@
-//! What a replica must find again after a restart.
+//! Checks that a restarted replica still has every promise and vote that was durable. One that has lost its
+//! disk must instead wait long enough before it votes again.
 
 use super::{Check, Checker, Facts, Pending, Violation};
 use crate::checks::history::value_of;
@@ -9,8 +10,10 @@ use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
 use rsl_core_protocol::wire::Vote;
 
 impl Facts {
-    /// Whether a later primary's unsynced vote, if it has survived, explains why the replica starts with
-    /// `accepted` in place of its durable votes. Either `accepted` is that vote, or it is the next vote of a
+    /// Whether the replica may rightly start with `accepted`, although that is not its last durable vote.
+    ///
+    /// With pipelining, a later primary's vote replaces the votes from its decree on. A crash may keep such a
+    /// vote although it was never synced. `accepted` is then either that vote, or the vote in the header of a
     /// checkpoint. A copied checkpoint may supply any vote that is not older, and the replica's own
     /// checkpoint the first of the replaced votes [V7-20] [V7-21].
     fn has_replaced_votes(&self, accepted: &Vote, loaded: Decree) -> bool {
@@ -53,8 +56,8 @@ impl Checker {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
-        // Without the one history, the checker knows only that votes in flight of an earlier configuration
-        // may be void.
+        // Once an operator's mistake allows several histories, the checker cannot tell which votes were
+        // discarded. It knows only that votes in flight of an earlier configuration may be void.
         let may_be_void =
             |vote: &(Decree, Ballot)| facts.linked.get(vote).is_some_and(|number| *number < configuration);
         while facts.kept.last().is_some_and(|vote| {

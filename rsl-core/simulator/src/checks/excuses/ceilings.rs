@@ -1,5 +1,5 @@
-//! The share of a profile's runs that may need an excuse. Runs that are excused prove less, so a generator or
-//! a product that makes more of them must not pass in silence.
+//! Limits how many runs may be excused. An *excuse* lets a run break a rule for a documented reason (see the
+//! parent module). Such a run proves less, so a change that causes many more of them must fail the tests.
 
 use super::Scope;
 use crate::plan::Profile;

@@ -1,5 +1,6 @@
-//! The simulator's own records: what each directory has lost, who could know that, and so whether a row of
-//! "What nobody can detect" in `docs/GUARANTEES.md` applies.
+//! The *account*: the simulator's own record of what each directory has lost through an operator's mistake (a
+//! *slip*), and of which members could know that (the *witnesses*). If too few could, a row of "What nobody
+//! can detect" in `docs/GUARANTEES.md` applies, and excuses the run.
 
 mod excuses;
 

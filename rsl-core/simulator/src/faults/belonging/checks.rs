@@ -1,4 +1,5 @@
-//! Safety, judged by what clients and operators see: acknowledgements, states, identities and readiness.
+//! The safety checks for runs in which an operator's mistake may fork the history. They use only what clients
+//! and operators see: acknowledgements, states, identities and readiness. The parent module lists the rules.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,9 @@
-//! The configurations by which the answer to a wish is judged. After a slip the one history stands still, and
-//! the configurations that members have entered take its place. Forks may give several the same number.
+//! Records the committed configurations, to check that a membership change which reports success has
+//! happened.
+//!
+//! Normally the checker's history has them. That history is no longer updated once an operator's mistake (a
+//! *slip*) allows forks, so this module then collects them from each member. Two forks may have different
+//! configurations with the same number.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Which members have been in contact, and for how long. The rules demand that a member knows something only
-//! after enough contact.
+//! Tracks how long each pair of machines has been connected without a fault. A check may blame a member for
+//! missing another's fork or lost data only if the two have had enough time to exchange their reports.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Liveness: the slips end, a majority that has lost nothing serves, old directories return, and the primary
-//! is killed.
+//! The liveness checks after an operator's mistakes (*slips*). Once the mistakes are corrected, a majority
+//! that has lost nothing must serve, and members on old directories must catch up. Then the primary is
+//! killed, and the set must elect another.
 
 use std::time::Duration;
 
@@ -65,8 +66,9 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A directory that has recorded a longer list by mistake takes no part with the right one, and says so.
-    /// The operator empties it, unless the members have changed: it then has to follow by itself.
+    /// Empties the directories that have recorded a longer list of members by mistake. Such a member refuses
+    /// to work with the right list, and says so. If the members have changed since, it must recover without
+    /// help.
     fn empty_misled_directories(&mut self) -> Check {
         for host in self.account.relisted.clone() {
             let process = self.nodes[host].process.as_ref();

@@ -1,5 +1,6 @@
-//! The tree of all states that any process has had. The count and the chained hash of its requests identify a
-//! state.
+//! Arranges all states that any process has had in a tree, to detect forks and lost requests. A state's
+//! parent is the state before its last decree, so a set with one history gives a single path. A state is
+//! identified by the count and the chained hash of its requests.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Members that come back at other addresses, and new machines that take the id of a member.
+//! Simulates members that restart at another address, and an operator who tells the set that address. By
+//! mistake, the operator may name a *twin* instead: another machine that runs with the member's id.
 
 use std::net::Ipv4Addr;
 
@@ -78,8 +79,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What the primary's wish waits for, if all its members run with sound or new directories, and none
-    /// serves another history.
+    /// What an unfinished membership change waits for, if it has no good reason to wait: all wanted members
+    /// run with sound or new directories, and none serves another history.
     pub(super) fn overdue_wish(&self, primary: usize) -> Option<String> {
         let process = self.nodes[primary].process.as_ref()?;
         let state = process.node.wanted(process.clock.shows(self.now));

@@ -1,4 +1,7 @@
-//! A second set, which begins in a network of its own, and then takes over addresses of the first.
+//! Simulates the reuse of addresses by an unrelated set, and checks that the two sets never mix their data.
+//!
+//! The second set starts in a separate network, where some of its members have the addresses of members of
+//! the first set (the *victims*). Then the victims stop, and the networks are joined.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,8 +16,8 @@ use crate::world::{Check, Event, Phase, World};
 use rsl_core_node::{Change, Cookie};
 use rsl_core_protocol::types::{MemberSet, Node};
 
-/// A member with a list waits five election delays for that list before it follows a stranger's invitation,
-/// on a clock that may be fast.
+/// A member waits five election delays for its listed members before it accepts another's invitation. Its
+/// clock may be fast, so the check demands only four.
 const MIN_DELAYS_FOR_LIST: u32 = 4;
 /// After this much contact a listed member has answered.
 const TIME_TO_ANSWER: Duration = Duration::from_secs(2);

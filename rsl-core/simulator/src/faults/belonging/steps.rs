@@ -1,5 +1,5 @@
-//! Performs the operator's steps. A step that cannot apply, such as a change without a primary, is skipped
-//! and counted.
+//! Performs the operator's actions and mistakes that `plan/slips.rs` has drawn. A step that cannot apply,
+//! such as a membership change without a primary, is skipped and counted.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Ends the rules about the one history, and the faults that only those rules can judge.
+    /// Turns off the checks that assume a single history, and the faults that only those checks can judge.
     pub(super) fn mix_up(&mut self) {
         if self.is_mixed_up() {
             return;

@@ -1,4 +1,4 @@
-//! The steps of each kind of episode.
+//! Draws the steps of each kind of *episode*: a short story of an operator's actions, usually with a mistake.
 
 use std::time::Duration;
 

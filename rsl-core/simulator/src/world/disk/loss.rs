@@ -1,4 +1,4 @@
-//! Files that are gone or emptied while no process uses the disk.
+//! Deletes or truncates files on a simulated disk, to inject a loss of data.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

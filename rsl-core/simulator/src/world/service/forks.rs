@@ -1,5 +1,5 @@
-//! One audit for each history. After a slip the histories may fork, and each branch must still apply a
-//! request at most once.
+//! Keeps a separate `Audit` (the check that a request is applied at most once) for each branch of the
+//! history. There is only one branch, unless an operator's mistake (a *slip*) lets the history fork.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Overwrites the factory's object with a saved state [V7-60].
+//! The `load` of the deprecated `json_state!`. It overwrites the fields of the object that the service's
+//! factory has created, whereas `serde_state!` replaces that object [V7-60].
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,8 +19,8 @@ pub fn load<T: Serialize + DeserializeOwned + Send>(
     from: &mut dyn Read,
     json: &Json<T>,
 ) -> io::Result<()> {
-    // `serde` would overwrite the items of the factory's lists in place, and their skipped fields would keep
-    // stale values. A failure only leaves some lists as they are.
+    // Empty the object's lists first. Otherwise `serde` would overwrite their items in place, and the items'
+    // skipped fields would keep stale values. A failure only leaves some lists as they are.
     let _ = catch_unwind(AssertUnwindSafe(|| {
         let mut own = Vec::new();
         write::write(state, &mut own)?;

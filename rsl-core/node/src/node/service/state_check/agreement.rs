@@ -1,5 +1,9 @@
-//! Finds out whether a digest in the log can check this member's state, and decides when to ask for
-//! one [V7-58].
+//! Decides when this member asks for a digest, and notices when waiting for one is futile [V7-58].
+//!
+//! A *digest* is a hash of the application's state. When a majority has computed the same one, the primary
+//! writes it to the log. A member that has started is not ready until its state matches such an *agreed*
+//! digest. The members cannot always agree, for example if their builds compute digests differently. This
+//! module detects those cases, so that nothing waits for ever.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,9 +24,9 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(in crate::node::service) struct Checking {
     /// Whether `Applied::joined_at` is set. This spares most turns a lock.
     has_joined: bool,
-    /// The last time at which the set was seen to be serving requests, or else that of the first look.
+    /// The last time at which the set was seen to be serving requests, or else the time of the first check.
     served_at: Option<Instant>,
-    /// Since when the member has had a state that does not count.
+    /// Since when the state has been unchecked, or has contradicted a digest.
     waits_since: Option<Instant>,
 }
 
@@ -37,7 +41,8 @@ impl Checking {
     }
 }
 
-/// What this member reports of its state, which it may have given up since the last comparison.
+/// The result of the check, as this member reports it. The last comparison no longer applies if the member
+/// has since stopped for a difference, or has dropped its state.
 pub(in crate::node::service) fn checked(cx: &Context, applied: &Applied) -> Checked {
     match applied.checked() {
         Checked::NoDigest => Checked::NoDigest,
@@ -61,8 +66,9 @@ impl Service {
         applied.agreement.kind?;
         let lacks_first = applied.checked() == Checked::Unchecked && applied.checked_at < applied.to_check;
         let first = if lacks_first { applied.joined_at.map(|at| at.max(applied.to_check)) } else { None };
-        // The interval guards against a member in a crash loop. An unchecked primary means that the whole set
-        // may have restarted, and then no member is ready.
+        // The minimum interval keeps a member in a crash loop from causing constant digests. An unchecked
+        // primary does not wait for it, because the whole set may have restarted, and then no member is
+        // ready.
         let is_urgent = applied.checked() == Checked::Unchecked && cx.state.request_queue.is_open();
         let may_ask = is_urgent || self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         let missing = if may_ask { applied.left_out.max(first) } else { None };
@@ -114,13 +120,14 @@ impl Service {
         shared.is_check_overdue.store(is_overdue, Ordering::Relaxed);
     }
 
-    /// Returns a message for the operator while the state does not count. A rollout and a promotion must wait
-    /// for that.
+    /// Returns a message for the operator until the state has passed its check. The member is not ready
+    /// meanwhile, so an upgrade or a promotion waits.
     pub(crate) fn awaited_check(&self, cx: &Context) -> Option<String> {
         cx.state.service.digest_kind()?;
         let finished = cx.state.progress.finished();
         let applied = cx.state.service.applied.lock();
-        // Until then, each command adds to what a digest must cover.
+        // While the member catches up, an earlier match is not enough, because the digest must also cover the
+        // commands that it has yet to apply.
         let has_caught_up = finished >= applied.joined_at.unwrap_or_else(|| cx.core.passed());
         if has_caught_up && applied.checked().counts() {
             return None;

@@ -1,5 +1,9 @@
 //! Lets the primary delegate the computation of a slow digest to the secondaries, so that client writes do
 //! not wait for the digest [V7-65].
+//!
+//! A digest is a hash of the application's state, and a member applies no commands while it computes one. The
+//! primary delegates only if the other voters alone can form a majority for the digest. If they disagree or
+//! take too long, or if its own state has to be checked, it *owes* a digest and computes the next one itself.
 
 use std::mem;
 use std::sync::atomic::Ordering;

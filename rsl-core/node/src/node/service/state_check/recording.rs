@@ -1,6 +1,14 @@
-//! Decides which record about earlier decrees the primary writes to the log. A record either holds a digest,
-//! or states that the commands of those decrees no longer have to be checked for unknown
-//! fields [V7-58] [V7-53].
+//! Decides which digest (hash of the state) the primary writes to the log, where every member compares its
+//! own with it [V7-58]. The voters report their digests, and the primary takes the first of these that
+//! exists:
+//!
+//! 1. The digest of the member whose state an operator has chosen.
+//! 2. The digest of a majority, unless a voter with an older build has not confirmed it. Two upgraded members
+//!    with the same bug must not outvote the one that still runs the old build.
+//! 3. The differing digest of that older build, as an *objection*. It halts the upgrade.
+//!
+//! A service without digests gets another record, `Kind::Readable`. It says up to which decree the commands
+//! are no longer checked for unknown fields [V7-53].
 
 use std::collections::BTreeSet;
 
@@ -34,8 +42,8 @@ impl<'a> Voter<'a> {
         if !state.is_sound {
             return None;
         }
-        // No member runs a build below the version of the set. A record with a lower version would exempt a
-        // member whose `digest_since_version` is left over from a withdrawn build.
+        // Raise `since` to the set's version, which every member runs at least. Otherwise a member that has
+        // kept a higher `digest_since_version` after a rollback would ignore the record.
         let kind = DigestKind { since: kind.since.max(state.set_version), ..kind };
         Some(Voter { kind, build: kind.version.max(state.applied_by), is_chosen: state.is_chosen, digests })
     }

@@ -2,6 +2,9 @@
 //!
 //! A member with such a state still has a correct log, so it keeps voting. It only stops serving, leading and
 //! saving.
+//!
+//! Such a mismatch is called a *verdict*. The operator resolves it with `rsl choose-state`: the chosen
+//! member's digest enters the log, and each member that differs from it copies that member's state.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,7 @@
-//! What the other members have stated about the founding of the set.
+//! Tells a member whether it may help to start (*found*) a new set.
+//!
+//! An empty directory looks the same in a new set and after a lost disk. So the member relies on what the
+//! others announce: whether they have the same list of members, and whether any of them knows of log entries.
 
 use super::SetIdentity;
 use crate::engine::Founding;

@@ -1,4 +1,6 @@
-//! Decides whether the members could have noticed a slip, and so which excuse a run gets.
+//! Decides whether a fork of the history is the library's fault. It is *excused* if the members could not
+//! have noticed the operator's mistake that has caused it. For example, a member returns on an old snapshot,
+//! and forms a majority with members that never saw its newer log.
 
 use rsl_core_protocol::types::Decree;
 
@@ -61,8 +63,8 @@ impl World<'_> {
                 let is_unaware = |id| witnesses.known.keys().all(|witness| self.id_of(*witness) != id);
                 members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
             }
-            // Only a sole voter's twin goes unnoticed, because any other member sees that the twin has the
-            // wrong address.
+            // A second process with a member's id goes unnoticed only if that member is the sole voter,
+            // because any other member sees that the process has the wrong address.
             Some((Loss::Copy, _)) => known
                 .seen
                 .configuration
