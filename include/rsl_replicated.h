@@ -20,6 +20,7 @@
 #include "rsl_replicated/settings.h"
 #include "rsl_replicated/boundary.h"
 #include "rsl_replicated/calls.h"
+#include "rsl_replicated/saved_copy.h"
 #include "rsl_replicated/application.h"
 #include "rsl_replicated/replica.h"
 #include "rsl_replicated/testing.h"

@@ -23,6 +23,10 @@ struct Entries {
     std::map<std::uint64_t, std::string> values;
 };
 
+struct WithSnapshot : Entries {
+    using Snapshot = rsl::SavedCopy;
+};
+
 // A state with serialize always has a digest, so this one has a digest that costs nothing.
 struct Unchecked : Entries {
     std::uint64_t digest() const { return values.size(); }
@@ -74,9 +78,20 @@ template <class State> static void serve(const rsl::Settings& settings) {
 int main(int count, char** arguments) {
     rsl::Settings settings;
     bool is_checked = true;
+    bool has_snapshot = false;
     for (const std::string& argument : std::vector<std::string>(arguments + 1, arguments + count)) {
+        if (argument == "snapshot") {
+            has_snapshot = true;
+            continue;
+        }
         settings.set(argument.substr(0, argument.find('=')), argument.substr(argument.find('=') + 1));
         is_checked = is_checked && argument != "prove_checkpoints=off";
     }
-    is_checked ? serve<Entries>(settings) : serve<Unchecked>(settings);
+    if (!is_checked) {
+        serve<Unchecked>(settings);
+    } else if (has_snapshot) {
+        serve<WithSnapshot>(settings);
+    } else {
+        serve<Entries>(settings);
+    }
 }

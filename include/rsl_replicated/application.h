@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "calls.h"
+#include "saved_copy.h"
 
 namespace rsl {
 
@@ -70,6 +71,9 @@ RSL_MEMBER_(note, Is<std::optional<std::string>, decltype(lvalue<const S>().note
 
 template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_save<S> && !has_snapshot<S> && compiles<void, Serializes, S>;
 
+template <class S> using ChoosesCopy = Is<SavedCopy, typename S::Snapshot>;
+template <class S> inline constexpr bool chooses_copy = compiles<void, ChoosesCopy, S>;
+
 // begin does not count, because containers have it too.
 template <class S> inline constexpr bool is_on_disk = has_commit<S> || has_sync<S> || has_note<S>;
 
@@ -84,6 +88,7 @@ template <class S> constexpr bool check_members() {
     static_assert(has_save<S> || has_snapshot<S> || is_serialized<S> || std::is_final_v<S>, "rsl: a state needs save or snapshot");
     static_assert(lacks_or_fits_save<S>, "rsl: save has to be public: void save(std::ostream&) const");
     static_assert(lacks_or_fits_snapshot<S>, "rsl: snapshot has to be public and const, and return a function: void(std::ostream&)");
+    static_assert(!chooses_copy<S> || !has_snapshot<S>, "rsl: a state has either rsl::SavedCopy or a snapshot of its own");
     static_assert(lacks_or_fits_advance<S>, "rsl: advance has to be public: void advance(rsl::Time)");
     static_assert(lacks_or_fits_alarm<S>, "rsl: alarm has to be public: std::optional<rsl::Time> alarm() const");
     static_assert(!has_alarm<S> || has_advance<S>, "rsl: a state with an alarm needs: void advance(rsl::Time)");
@@ -163,6 +168,10 @@ template <class S, class Make> struct Application {
             all.snapshot = snapshot<Snapshot>;
             all.save_snapshot = save_snapshot<Snapshot>;
             all.destroy_snapshot = destroy<Snapshot>;
+        } else if constexpr (chooses_copy<S>) {
+            all.snapshot = saved_copy;
+            all.save_snapshot = save_snapshot<Blocks>;
+            all.destroy_snapshot = destroy<Blocks>;
         }
         if constexpr (is_on_disk<S>) {
             all.begin = begin;
@@ -283,6 +292,13 @@ template <class S, class Make> struct Application {
     }
     template <class Snapshot> static std::int32_t RSL_CALL snapshot(const void* state, void** taken) noexcept {
         return guarded([&] { *taken = new Snapshot(own(state).snapshot()); });
+    }
+    static std::int32_t RSL_CALL saved_copy(const void* state, void** taken) noexcept {
+        return guarded([&] {
+            auto blocks = std::make_unique<Blocks>();
+            write_stream(*blocks, [&](std::ostream& out) { write_state(own(state), out); });
+            *taken = blocks.release();
+        });
     }
     template <class Snapshot> static std::int32_t RSL_CALL save_snapshot(void* taken, rsl_output* into) noexcept {
         return guarded([&] { write_stream(into, *static_cast<Snapshot*>(taken)); });

@@ -190,8 +190,7 @@ private:
 };
 
 // Streams have the classic locale, because that of the process may differ between members.
-template <class Write> void write_stream(rsl_output* into, Write&& write) {
-    OutputBuffer buffer(into);
+template <class Write> void write_stream(std::streambuf& buffer, Write&& write) {
     std::ostream out(&buffer);
     out.imbue(std::locale::classic());
     // The usual six digits would change a double.
@@ -200,6 +199,11 @@ template <class Write> void write_stream(rsl_output* into, Write&& write) {
     write(out);
     if (out.fail()) throw std::runtime_error("the stream has failed while the state was written");
     buffer.pubsync();
+}
+
+template <class Write> void write_stream(rsl_output* into, Write&& write) {
+    OutputBuffer buffer(into);
+    detail::write_stream(buffer, write);
 }
 
 template <class Read> void read_stream(rsl_input* from, Read&& read) {

@@ -28,6 +28,7 @@
 #include <type_traits>
 #include <utility>
 #include <variant>
+#include <vector>
 
 #include "errors.h"
 
@@ -198,6 +199,10 @@ template <class T> using HasBytes = std::enable_if_t<
     std::is_same_v<decltype(lvalue<const T>().data()), const char*> || std::is_same_v<decltype(lvalue<const T>().data()), const unsigned char*> ||
     std::is_same_v<decltype(lvalue<const T>().data()), const std::byte*>>;
 
+// Another container with data() need not list its items in that order.
+template <class T> inline constexpr bool is_byte_array = std::is_same_v<T, std::string> || std::is_same_v<T, std::vector<char>> ||
+    std::is_same_v<T, std::vector<unsigned char>> || std::is_same_v<T, std::vector<std::byte>>;
+
 // Takes up to eight numbers below 256 as one, so that texts and bytes are quick. The result depends on the numbers, and not on their type.
 template <class T> void hash_numbers(const T& numbers, Hasher& hasher) {
     // Two hashes take turns, so that their multiplications overlap.
@@ -240,6 +245,19 @@ template <bool of_state> struct NumberWriter {
     void operator()(std::uint64_t number) const {
         for (; number >= 0x80; number >>= 7) into->sputc(static_cast<char>(number | 0x80));
         into->sputc(static_cast<char>(number));
+    }
+    // Writes each byte as a number. Those below 128 stand for themselves, so most texts are copied in runs.
+    void text(const void* first, std::size_t count) const {
+        const char* next = static_cast<const char*>(first);
+        for (const char* const end = next + count; next != end;) {
+            const char* const run = next;
+            for (std::uint64_t word = 0; end - next >= 8; next += 8) {
+                std::memcpy(&word, next, 8);
+                if ((word & 0x8080808080808080) != 0) break;
+            }
+            if (next != run) into->sputn(run, next - run);
+            for (int left = 8; left > 0 && next != end; --left) (*this)(static_cast<unsigned char>(*next++));
+        }
     }
     // Writes the first bytes of a number, each of which announces another one.
     void begin(std::uint64_t number, std::uint64_t bytes) const {
@@ -325,6 +343,9 @@ template <class T, class Sink> void write_value(const T& value, Sink& sink) {
     } else if constexpr (is_number<typename T::value_type> && std::is_same_v<Sink, Hasher>) {
         sink(value.size());
         hash_numbers(value, sink);
+    } else if constexpr (is_byte_array<T>) {
+        sink(value.size());
+        sink.text(value.data(), value.size());
     } else {
         sink(value.size());
         for (const typename T::value_type& item : value) write_value(item, sink);

@@ -28,6 +28,21 @@ impl Application for Entries {
     rsl_core::serde_state!(Entries);
 }
 
+/// The same state with a snapshot.
+#[derive(Default, Serialize, Deserialize)]
+struct WithSnapshot(Entries);
+
+impl Application for WithSnapshot {
+    type Command = Vec<u8>;
+    type Answer = u64;
+
+    fn apply(&mut self, command: Vec<u8>) -> u64 {
+        self.0.apply(command)
+    }
+
+    rsl_core::serde_state!(WithSnapshot, snapshot: copy);
+}
+
 /// The same state without a digest.
 #[derive(Default)]
 struct Unchecked(Entries);
@@ -96,6 +111,8 @@ fn serve<A: Application<Command = Vec<u8>, Answer = u64> + Default>() -> StoreRe
 fn main() -> StoreResult<()> {
     if std::env::args().any(|argument| argument == "prove_checkpoints=off") {
         serve::<Unchecked>()
+    } else if std::env::args().any(|argument| argument == "snapshot") {
+        serve::<WithSnapshot>()
     } else {
         serve::<Entries>()
     }

@@ -65,6 +65,7 @@ STATE(U, : Disk { std::string note(std::uint32_t) const; });                   /
 STATE(V, : Disk { void commit(); });                                           // refused: void commit(
 STATE(W, : Disk { bool sync(const rsl::Notes&); });                            // refused: void sync(
 STATE(X, final : Base {});                                                     // refused: must not be final
+STATE(Y, : Disk { using Snapshot = rsl::SavedCopy; });                         // refused: either rsl::SavedCopy
 struct Derivable {
     virtual ~Derivable();
     template <class Archive> void serialize(Archive&) {}

@@ -70,6 +70,7 @@ tests! {
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
     the_test_of_an_upgrade_finds_a_changed_meaning: "upgrades",
     usual_types_and_their_changes_work: "types",
+    a_saved_copy_sees_no_later_command: "copies",
     the_deepest_state_fits_the_stack_of_a_callback: "deep",
     a_directory_of_the_first_serialize_opens: "kept",
 }

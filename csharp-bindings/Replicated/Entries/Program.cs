@@ -7,11 +7,13 @@ using Rsl;
 using ILoggerFactory logs = LoggerFactory.Create(
     log => log.SetMinimumLevel(LogLevel.Warning).AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace));
 ReplicatedSettings settings = new() { LoggerFactory = logs };
-foreach (string[] pair in args.Select(argument => argument.Split('=', 2)))
+foreach (string[] pair in args.Except(["snapshot"]).Select(argument => argument.Split('=', 2)))
 {
     settings[pair[0]] = pair[1];
 }
-await (args.Contains("prove_checkpoints=off") ? Serve<Unchecked>() : Serve<Entries>());
+await (args.Contains("prove_checkpoints=off") ? Serve<Unchecked>()
+    : args.Contains("snapshot") ? Serve<WithSnapshot>()
+    : Serve<Entries>());
 
 async Task Serve<TState>()
     where TState : class, IReplicatedState<byte[], long>, new()
@@ -57,7 +59,7 @@ static async Task<long> Answer<TState>(IReplicated<TState> member, string[] word
     }
 }
 
-internal sealed class Entries : JsonState<Dictionary<long, string>>, IReplicatedState<byte[], long>
+internal class Entries : RecordState<Dictionary<long, string>>, IReplicatedState<byte[], long>
 {
     public long Apply(byte[] command)
     {
@@ -70,6 +72,8 @@ internal sealed class Entries : JsonState<Dictionary<long, string>>, IReplicated
         return Data.Count;
     }
 }
+
+internal sealed class WithSnapshot : Entries, ISnapshotState;
 
 /// <summary>The same state without a digest.</summary>
 internal sealed class Unchecked : IReplicatedState<byte[], long>

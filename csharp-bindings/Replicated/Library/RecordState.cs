@@ -13,7 +13,7 @@ namespace Rsl;
 /// member refuses to start with anything else, and names the field and the cure. docs/SERVICES.md has the list.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
-public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IStateHelper
+public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IStateHelper, ISavesData
     where TData : new()
 {
     private static readonly RecordJson Json = new(typeof(TData));
@@ -34,6 +34,22 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
         Check(Data);
         stream.WriteByte(RecordJson.Mark);
         Json.Write(Data, stream);
+    }
+
+    /// <summary>
+    /// Copies the data. Add <see cref="ISnapshotState"/> to the interfaces of your state, and the member
+    /// saves such a copy while it applies further commands.
+    /// </summary>
+    /// <remarks>The copy has an array for each collection, and shares the immutable texts and records.</remarks>
+    public Snapshot Snapshot()
+    {
+        Check(Data);
+        Action<Stream> write = Json.Copy(Data);
+        return new(stream =>
+        {
+            stream.WriteByte(RecordJson.Mark);
+            write(stream);
+        });
     }
 
     /// <inheritdoc cref="IReplicatedState.Load"/>
@@ -57,8 +73,15 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
     IEnumerable<string> IStateHelper.Check()
     {
         Check(Data);
+        if (this is ISnapshotState state && IsOfHelper(state.Snapshot) && !IsOfHelper(state.Save))
+        {
+            Refuse([$"{TypeCheck.NameOf(GetType())} has its own Save, which a copy of Data would bypass. "
+                + "Give it its own Snapshot too, or remove ISnapshotState."]);
+        }
         return [];
     }
+
+    private static bool IsOfHelper(Delegate call) => call.Method.Module == typeof(RecordJson).Module;
 
     private static void Refuse(List<string> refusals)
     {
@@ -93,6 +116,17 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
         Check(data);
         return data;
     }
+}
+
+/// <summary>
+/// Makes these methods virtual for the runtime. Otherwise the compiler would give each state stubs that call
+/// them, and that look like methods of its own.
+/// </summary>
+internal interface ISavesData
+{
+    void Save(Stream stream);
+
+    Snapshot Snapshot();
 }
 
 /// <summary>A <see cref="RecordState{TData}"/> or a <see cref="JsonState{TData}"/>.</summary>

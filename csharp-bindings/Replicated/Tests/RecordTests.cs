@@ -40,6 +40,49 @@ static class RecordTests
     }
 
     [Test]
+    static void ASnapshotSeesNoLaterCommand()
+    {
+        static byte[] Written(Action<Stream> save)
+        {
+            using MemoryStream stream = new();
+            save(stream);
+            return stream.ToArray();
+        }
+        static void Compare<T>(Exact<T> state, Action<T> change)
+            where T : new()
+        {
+            byte[] before = Written(state.Save);
+            using Snapshot snapshot = state.Snapshot();
+            change(state.Data);
+            byte[] after = Written(state.Save);
+            Check(before.SequenceEqual(Written(snapshot.Save)));
+            Check(after.SequenceEqual(Written(state.Save)));
+        }
+        Exact<Everything> all = new();
+        for (int seed = 0; seed < 40; seed++)
+        {
+            Compare(all, data => data.Apply(new(seed)));
+        }
+        Compare<Stack<int>>(new(new([1, 2])), data => data.Pop());
+        Compare<Dictionary<int, Seat>>(new(new() { [1] = new("a", 1) }), data => data[1] = default);
+        Compare<Seat>(new(new("a", 1)), _ => { });
+        Compare<int?>(new(null), _ => { });
+    }
+
+    [Test]
+    static async Task AMemberSavesTheCopyUnlessTheStateHasItsOwnSave()
+    {
+        using Place place = new();
+        for (long count = 1; count <= 2; count++)
+        {
+            await using var member = await Replicated.StartAsync<Copied>(place.Alone());
+            Equal(count, await member.WriteAsync(7L));
+            await member.CheckpointAsync();
+        }
+        Contains("OwnSave has its own Save", await Refusal<OwnSave>());
+    }
+
+    [Test]
     static void TheDataMayBeAValueOrACollection()
     {
         static T Copy<T>(T data)
@@ -171,6 +214,20 @@ static class RecordTests
         public int First { get; } = Count;
 
         public int Doubled { get; init => field = value * 2; }
+    }
+
+    class Copied : RecordState<List<long>>, IReplicatedState<long, long>, ISnapshotState
+    {
+        public long Apply(long number)
+        {
+            Data.Add(number);
+            return Data.Count;
+        }
+    }
+
+    sealed class OwnSave : Copied, IReplicatedState<long, long>
+    {
+        public new void Save(Stream stream) => stream.WriteByte(1);
     }
 
     sealed class Descending : IComparer<int>

@@ -40,6 +40,12 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 
+    /// The snapshot, and the digest of the state if `serde_state!` has computed it along the way.
+    #[doc(hidden)]
+    fn snapshot_with_digest(&self) -> Option<(Snapshot, Option<u64>)> {
+        Some((self.snapshot()?, None))
+    }
+
     /// Return `Some(self)` if the application implements [`Timed`]. Its requests then carry a timestamp, and
     /// library releases that predate [`Timed`] cannot read them.
     fn timed(&mut self) -> Option<&mut dyn Timed> {

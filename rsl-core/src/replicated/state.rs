@@ -43,6 +43,10 @@ pub trait Replicable: Send + Sync + 'static {
     #[doc(hidden)]
     fn take_snapshot(&self) -> io::Result<Option<Snapshot>>;
     #[doc(hidden)]
+    fn take_snapshot_with_digest(&self) -> io::Result<Option<(Snapshot, Option<u64>)>> {
+        Ok(self.take_snapshot()?.map(|snapshot| (snapshot, None)))
+    }
+    #[doc(hidden)]
     fn write_state(&self, into: &mut dyn Write) -> io::Result<()>;
     #[doc(hidden)]
     fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()>;
@@ -89,6 +93,10 @@ impl<A: Application> Replicable for A {
 
     fn take_snapshot(&self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshot())
+    }
+
+    fn take_snapshot_with_digest(&self) -> io::Result<Option<(Snapshot, Option<u64>)>> {
+        Ok(self.snapshot_with_digest())
     }
 
     fn write_state(&self, into: &mut dyn Write) -> io::Result<()> {
@@ -154,6 +162,10 @@ impl<A: Replicable> untyped::Application for Typed<A> {
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         self.0.take_snapshot()
+    }
+
+    fn snapshot_with_digest(&self) -> io::Result<Option<(Snapshot, Option<u64>)>> {
+        self.0.take_snapshot_with_digest()
     }
 
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {

@@ -20,6 +20,10 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     [ThreadStatic]
     private static MissingFields? missing;
 
+    /// <summary>The values of the data's own fields, in the copy that this thread writes.</summary>
+    [ThreadStatic]
+    private static Dictionary<FieldInfo, object?>? copied;
+
     private readonly ConcurrentDictionary<ObjectShape, StatedValues> stated = [];
     private readonly DefaultJsonTypeInfoResolver usual = new();
     private readonly JsonSerializerOptions strict;
@@ -72,6 +76,30 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
 
     internal void Write(object? value, Stream stream) => JsonSerializer.Serialize(stream, value, Contract);
 
+    /// <summary>Returns what writes the data as it is now. Only its fields and collections can change.</summary>
+    internal Action<Stream> Copy(object? value)
+    {
+        if (table is not null || data.IsValueType)
+        {
+            object? copy = CopyOf(data, value);
+            return stream => Write(copy, stream);
+        }
+        Dictionary<FieldInfo, object?> fields = ((ObjectShape)Shape.Of(data)).Fields
+            .ToDictionary(field => field.Info, field => CopyOf(field.Info.FieldType, field.Info.GetValue(value)));
+        return stream =>
+        {
+            copied = fields;
+            try
+            {
+                Write(value, stream);
+            }
+            finally
+            {
+                copied = null;
+            }
+        };
+    }
+
     /// <summary>Returns the data. If that is a collection, it is the new one with the saved items.</summary>
     internal object? Read(Stream stream, object? fresh, MissingFields missingFields)
     {
@@ -94,6 +122,8 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
             missing = null;
         }
     }
+
+    private static object? CopyOf(Type type, object? value) => Table.Of(type)?.Copy(value!) ?? value;
 
     private static void AddVariants(JsonTypeInfo contract)
     {
@@ -123,11 +153,13 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         contract.Properties.Add(rest);
     }
 
-    private static JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field, Action onRead)
+    private JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field, Action onRead)
     {
         Table? table = Table.Of(field.Info.FieldType);
         JsonPropertyInfo property = contract.CreateJsonPropertyInfo(table?.SavedAs ?? field.Info.FieldType, field.Name);
-        property.Get = field.Info.GetValue;
+        property.Get = contract.Type == data
+            ? owner => copied is null ? field.Info.GetValue(owner) : copied[field.Info]
+            : field.Info.GetValue;
         property.Set = table is null
             ? field.Info.SetValue
             : (owner, saved) => table.Refill(field.Name, field.Info.GetValue(owner)!, saved);

@@ -21,12 +21,17 @@ internal abstract class Table
         ? (Table?)Activator.CreateInstance(typeof(Typed<>).MakeGenericType(CollectionShape.ItemOf(type)!))
         : null;
 
+    /// <summary>Returns the items as an array, in the order in which they are saved.</summary>
+    internal abstract object Copy(object collection);
+
     /// <summary>Replaces the items that an initializer has put into the collection.</summary>
     internal abstract void Refill(string name, object collection, object? saved);
 
     private sealed class Typed<T> : Table
     {
         internal override Type SavedAs => typeof(IEnumerable<T>);
+
+        internal override object Copy(object collection) => ((IEnumerable<T>)collection).ToArray();
 
         internal override void Refill(string name, object collection, object? saved)
         {

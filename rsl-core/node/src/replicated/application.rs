@@ -32,6 +32,10 @@ pub trait Application {
     /// A snapshot that can be saved while further batches are applied, or `None` if the application offers
     /// none.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
+    /// The snapshot, and the digest of the state if taking the snapshot has computed it anyway.
+    fn snapshot_with_digest(&self) -> io::Result<Option<(Snapshot, Option<u64>)>> {
+        Ok(self.snapshot()?.map(|snapshot| (snapshot, None)))
+    }
     /// Writes the present state.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
     /// Replaces the state with a saved one. A state on disk may use several transactions for this, but they

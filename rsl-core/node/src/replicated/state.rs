@@ -2,6 +2,7 @@
 //! position.
 
 use std::io::{self, Read};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub struct State<A> {
     fingerprint: fn(&[u8]) -> Fingerprint,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
+    /// The digest that a snapshot has yielded since the last batch. It spares the proof a second pause.
+    pub(super) snapshot_digest: OnceLock<u64>,
     /// For a state on disk: the tracker of the store's metadata entries, and the time of the last sync.
     notebook: Option<(Notebook, Instant)>,
 }
@@ -54,6 +57,7 @@ impl<A: Application> State<A> {
             rules: Rules::default(),
             answers: Answers::default(),
             is_torn: false,
+            snapshot_digest: OnceLock::new(),
             notebook: None,
         }
     }
@@ -104,6 +108,7 @@ impl<A: Application> State<A> {
                 notebook.rewrite();
             }
         }
+        self.snapshot_digest.take();
         self.decree = decree;
         self.time = head.time;
         if head.version > self.rules.version || !skips.is_empty() {

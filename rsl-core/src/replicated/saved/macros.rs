@@ -4,11 +4,13 @@
 /// into the state's `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
 /// A load replaces the factory's object with what `Deserialize` returns, so a field with `#[serde(skip)]`
-/// gets its default. Two optional lists follow the type, in this order:
+/// gets its default. Three options can follow the type, in this order:
 ///
 /// - `keep` names the skipped fields that keep the factory's value, such as `limit` or `rules.limit`.
 /// - `removed` names the saved values that this build drops on purpose. A load fails at any other value that
 ///   has no field. `"fee"` means that name everywhere, and `"accounts.fee"` only inside `accounts`.
+/// - `snapshot: copy` shortens the pause for a checkpoint: the member saves the state into memory, and
+///   another thread writes the file. That takes as much memory as the checkpoint has bytes.
 ///
 /// ```
 /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -47,9 +49,11 @@ macro_rules! serde_state {
         $type:ty
         $(, keep: [$($($field:tt).+),+ $(,)?])?
         $(, removed: [$($removed:expr),* $(,)?])?
+        $(, snapshot: $snapshot:ident)?
         $(,)?
     ) => {
         $crate::save_and_digest!($type);
+        $($crate::snapshot_by!($snapshot);)?
 
         fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
             let kept: &[$crate::replicated::saved::Kept<Self>] = &[$($((
@@ -57,6 +61,23 @@ macro_rules! serde_state {
                 |one, other| ::std::mem::swap(&mut one.$($field).+, &mut other.$($field).+),
             )),+)?];
             $crate::replicated::saved::replace(self, from, &$crate::json_calls!(), kept, &[$($($removed),*)?])
+        }
+    };
+}
+
+/// The option `snapshot` of `serde_state!`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! snapshot_by {
+    (copy) => {
+        fn snapshot(&self) -> ::std::option::Option<$crate::replicated::Snapshot> {
+            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()).0)
+        }
+
+        fn snapshot_with_digest(
+            &self,
+        ) -> ::std::option::Option<($crate::replicated::Snapshot, ::std::option::Option<u64>)> {
+            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()))
         }
     };
 }

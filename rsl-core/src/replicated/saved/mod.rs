@@ -4,6 +4,7 @@
 //! state is saved as CBOR. The macro passes in the `serde_json` functions; the module [`json`](super::json)
 //! explains why.
 
+mod copy;
 mod digest;
 mod frozen;
 mod load;
@@ -22,6 +23,7 @@ use byteorder::{LE, WriteBytesExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::copy::copy;
 use self::digest::{Form, Survey};
 pub use self::frozen::load;
 pub use self::load::{Kept, Loader, locate, replace};
@@ -127,7 +129,12 @@ pub fn digest(state: &(impl Serialize + Sync)) -> StoreResult<u64> {
 /// # Errors
 /// When the state is too deep, or its `Serialize` or the writer fails.
 pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<()> {
-    let Survey { form, depth, too_deep, .. } = survey(state)?;
+    save_with_digest(state, into, json).map(drop)
+}
+
+/// Writes a state, and returns its digest.
+fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<u64> {
+    let Survey { hash, form, depth, too_deep } = survey(state)?;
     if let Some(field) = too_deep {
         return Err(io::Error::other(format!(
             "the field `{field}` is nested more than {MAX_DEPTH} levels deep: keep its nodes in a map, and let them name each other by key"
@@ -136,7 +143,7 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
     let mut into = BufWriter::new(into);
     if depth <= JSON_DEPTH && (form == Form::Json || (form == Form::Doubtful && is_read_back(state, json))) {
         (json.write)(&mut into, state)?;
-        return into.flush();
+        return into.flush().map(|()| hash);
     }
     into.write_all(MAGIC)?;
     into.write_u32::<LE>(depth)?;
@@ -149,7 +156,7 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
         with_stack(depth, || write::write(state, &mut bytes))?;
         into.write_all(&bytes)?;
     }
-    into.flush()
+    into.flush().map(|()| hash)
 }
 
 fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {

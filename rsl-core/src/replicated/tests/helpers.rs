@@ -20,7 +20,7 @@ struct AddNumber {
 crate::json_codec!(Add, AddNumber);
 
 macro_rules! words {
-    ($name:ident, $field:ident, $command:ty, $helper:ident) => {
+    ($name:ident, $field:ident, $command:ty, $helper:ident $($options:tt)*) => {
         #[derive(Default, Serialize, Deserialize)]
         #[serde(default)]
         struct $name {
@@ -36,13 +36,14 @@ macro_rules! words {
                 "done".to_owned()
             }
 
-            crate::$helper!($name);
+            crate::$helper!($name $($options)*);
         }
     };
 }
 
 words!(Old, words, Add, json_state);
 words!(New, words, Add, serde_state);
+words!(Copied, words, Add, serde_state, snapshot: copy);
 words!(OldRenamed, entries, Add, json_state);
 words!(NewRenamed, entries, Add, serde_state);
 words!(Numbers, words, AddNumber, serde_state);
@@ -82,8 +83,48 @@ async fn a_directory_of_each_release_moves_to_the_new_macro_and_back() {
         assert_eq!(add::<Old>(&copy_of(name), &members).await, r#"{"words":["a","b","c"]}"#);
         let place = copy_of(name);
         assert_eq!(add::<New>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
-        assert_eq!(add::<Old>(&place, &members).await, r#"{"words":["a","b","c","c"]}"#);
+        assert_eq!(add::<Copied>(&place, &members).await, r#"{"words":["a","b","c","c"]}"#);
+        assert_eq!(add::<Old>(&place, &members).await, r#"{"words":["a","b","c","c","c"]}"#);
     }
+}
+
+/// Its load loses every word after the second.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(from = "Vec<String>")]
+struct Short(Vec<String>);
+
+impl From<Vec<String>> for Short {
+    fn from(words: Vec<String>) -> Short {
+        Short(words.into_iter().take(2).collect())
+    }
+}
+
+impl Application for Short {
+    type Command = Add;
+    type Answer = ();
+
+    fn apply(&mut self, add: Add) {
+        self.0.push(add.word);
+    }
+
+    crate::serde_state!(Short, snapshot: copy);
+}
+
+/// [V7-59]
+#[tokio::test(flavor = "multi_thread")]
+async fn each_copy_is_proved_with_the_digest_of_its_own_state() {
+    let place = Place::new();
+    let members = members(1);
+    let member = open::<Short>(&place, &members).await.unwrap();
+    let add = Add { word: "a".to_owned() };
+    for _ in 0..2 {
+        member.write_anywhere(&add, TEST_TIMEOUT).await.unwrap();
+        member.checkpoint().await.unwrap();
+    }
+    member.write_anywhere(&add, TEST_TIMEOUT).await.unwrap();
+    let why = member.checkpoint().await.unwrap_err().to_string();
+    assert!(why.contains("another digest"), "{why}");
+    member.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

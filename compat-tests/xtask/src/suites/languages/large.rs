@@ -2,8 +2,8 @@
 //! explains the rows.
 //!
 //! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that
-//! the parent module describes. With `prove_checkpoints=off` its state has no digest either. It answers these
-//! calls, one at a time:
+//! the parent module describes. With `prove_checkpoints=off` its state has no digest either. With the argument
+//! `snapshot` it has the helper's snapshot. It answers these calls, one at a time:
 //!
 //! | call | its value |
 //! |---|---|
@@ -50,7 +50,7 @@ pub(crate) struct LargeArgs {
     #[arg(long, value_delimiter = ',')]
     languages: Vec<String>,
     /// Run only these variants.
-    #[arg(long, value_delimiter = ',', default_value = "defaults,unchecked,copy")]
+    #[arg(long, value_delimiter = ',', default_value = "defaults,snapshot,unchecked,copy")]
     variants: Vec<Variant>,
 }
 
@@ -58,7 +58,9 @@ pub(crate) struct LargeArgs {
 enum Variant {
     /// The defaults of a new service.
     Defaults,
-    /// The same without digests and proofs.
+    /// The defaults with the snapshot of the state helper.
+    Snapshot,
+    /// The defaults without digests and proofs.
     Unchecked,
     /// Without those, a running member loads a copy of the state.
     Copy,
@@ -215,7 +217,7 @@ fn files_in(directory: &Path, suffix: &str) -> Result<Vec<(u64, u64)>> {
 
 fn measure(mut set: Set<'_>) -> Result<String> {
     set.settle()?;
-    let digest = if set.settings.is_empty() {
+    let digest = if !set.settings.contains(&UNCHECKED) {
         let micros = (0..3).map(|_| set.members[1].insist("digest")).collect::<Result<Vec<_>>>()?;
         let best = micros.into_iter().min().unwrap_or_default();
         format!("{:.2}", (set.entries * ENTRY_LEN) as f64 / 1e3 / best as f64)
@@ -283,6 +285,7 @@ impl LargeArgs {
             {
                 let row = match variant {
                     Variant::Defaults => measure(Set::filled(program, &[], size)?),
+                    Variant::Snapshot => measure(Set::filled(program, &["snapshot"], size)?),
                     Variant::Unchecked => measure(Set::filled(program, &[UNCHECKED], size)?),
                     Variant::Copy => {
                         let settings = [UNCHECKED, "max_logs=1", "max_checkpoints=1"];

@@ -160,8 +160,10 @@ impl<A: Application> Core<A> {
         let sharing = self.canary.lock().as_ref()?.sharing(&state.application, &*create);
         match sharing {
             Sharing::Unseen => {
-                let digest =
-                    self.traits.has_digest.then(|| caught(|| state.application.digest())).transpose();
+                let digest = match state.snapshot_digest.get() {
+                    Some(digest) => Ok(Some(*digest)),
+                    None => self.traits.has_digest.then(|| caught(|| state.application.digest())).transpose(),
+                };
                 Some(proof(create, digest, self.objects))
             }
             Sharing::Seen => {
@@ -220,8 +222,11 @@ impl<A: Application> Core<A> {
     pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
         let saver = self.saver.lock().clone();
-        let snapshot = state.application.snapshot().inspect_err(|error| saver.note(Some(error)))?;
-        let Some(snapshot) = snapshot else { return Ok(None) };
+        let taken = state.application.snapshot_with_digest().inspect_err(|error| saver.note(Some(error)))?;
+        let Some((snapshot, digest)) = taken else { return Ok(None) };
+        if let Some(digest) = digest {
+            state.snapshot_digest.get_or_init(|| digest);
+        }
         let head = self.head(&state)?;
         Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| saver.save(into, snapshot)))))
     }

@@ -1,5 +1,6 @@
 //! The types for Rust in docs/SERVICES.md, and their changes [V7-60].
 
+mod copies;
 mod loads;
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet, LinkedList, VecDeque};
