@@ -162,9 +162,12 @@ enum Command {
     Nuget,
     /// Type the blocks of docs/FFI.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,
-    /// Count the instructions of a request's way through three replicas, and print the change since the
+    /// Count the instructions of a write at a leader and at a follower, and print the change since the
     /// record.
     Instructions {
+        /// Count this build of the example `hot_path`, such as one of another release.
+        #[arg(long)]
+        program: Option<std::path::PathBuf>,
         /// Keep the figures as the new record.
         #[arg(long)]
         record: bool,
@@ -220,7 +223,7 @@ fn main() -> ExitCode {
         Command::Guest { rsl, only } => guest::run(rsl, only),
         Command::Nuget => nuget::run(false),
         Command::Readme => readme::run(),
-        Command::Instructions { record } => instructions::run(record).map(|()| true),
+        Command::Instructions { record, program } => instructions::run(record, program).map(|()| true),
         Command::Mutants(options) => mutants::run(&options),
         Command::Coverage(args) => coverage::run(&args).map(|()| true),
     };

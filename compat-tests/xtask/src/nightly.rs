@@ -63,7 +63,7 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     }
     steps.run("instructions", || {
         prerequisites::install(&[prerequisites::VALGRIND])?;
-        instructions::run(false).map(|()| Outcome::check(true))
+        instructions::run(false, None).map(|()| Outcome::check(true))
     });
     crate::suites::upgrades::all(&mut steps, &rsl, &plans()?);
     steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));

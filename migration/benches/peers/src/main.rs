@@ -102,6 +102,12 @@ struct Args {
     /// Only the figures of the summary whose name contains this.
     #[arg(long, requires = "summary")]
     only: Option<String>,
+    /// Leave out the figures of the summary whose name contains this; may be repeated.
+    #[arg(long, requires = "summary")]
+    without: Vec<String>,
+    /// A directory in memory, for the summary.
+    #[arg(long, default_value = "/dev/shm")]
+    tmpfs: PathBuf,
     /// Draw the summary into this file.
     #[arg(long, requires = "summary")]
     svg: Option<PathBuf>,

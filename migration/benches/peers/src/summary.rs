@@ -15,6 +15,8 @@ use crate::{Args, Library, Load, etcd, fail, picture};
 enum Cell {
     /// With so many requests in flight, of so many bytes.
     Load(Library, usize, usize),
+    /// The same, with the logs in memory, where only the cost of the code remains.
+    Tmpfs(Library, usize, usize),
     Http(Server, usize),
     Pause(Event),
     Etcd(Failure),
@@ -146,6 +148,8 @@ fn figures() -> Vec<Figure> {
         &[1024],
         &[("rsl", RslForwarded), ("at the leader", RslAsync)],
     );
+    let ported = [("rsl", Library::RslV6), ("raft", Library::Raft), ("omnipaxos", Library::Omnipaxos)];
+    loads("writes/s of a ported service", None, rate, &[1], &ported);
     for (name, who, inflight, without) in [
         ("writes/s with `apply_on_loop`", RslOnLoop, 1, RslAsync),
         ("writes/s with TLS", RslTls, 256, RslAsync),
@@ -154,16 +158,25 @@ fn figures() -> Vec<Figure> {
     ] {
         loads(name, None, rate, &[inflight], &[("rsl", who), ("without", without)]);
     }
+    for inflight in [1, 256] {
+        let all = [("rsl", RslAsync)].into_iter().chain(peers);
+        let cells = all.map(|(name, who)| (name, Cell::Tmpfs(who, inflight, 100))).collect();
+        add(&format!("writes/s on tmpfs, {inflight} in flight"), None, Amount, cells);
+    }
     figures
 }
 
 impl Cell {
     fn measure(self, args: &Args) -> Result<[f64; 3], Box<dyn Error>> {
-        let (dir, duration) = (args.directory()?, args.seconds);
+        let dir =
+            if let Cell::Tmpfs(..) = self { tempfile::tempdir_in(&args.tmpfs) } else { args.directory() }?;
+        let duration = args.seconds;
         let load = |inflight, size| Load { inflight, rate: None, size, duration };
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN];
         let sample = match self {
-            Cell::Load(who, inflight, size) => who.measure(load(inflight, size), dir.path())?,
+            Cell::Load(who, inflight, size) | Cell::Tmpfs(who, inflight, size) => {
+                who.measure(load(inflight, size), dir.path())?
+            }
             Cell::Http(server, inflight) => http::measure(server, load(inflight, 100), args, dir.path())?,
             Cell::Pause(event) => return pauses::measure(event, dir.path()).map(of_pause),
             Cell::Etcd(failure) => return etcd::measure(&args.etcd, failure, dir.path()).map(of_pause),
@@ -193,6 +206,7 @@ fn commas(mut digits: String) -> String {
 pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
     let (mut figures, mut values) = (figures(), Values::default());
     figures.retain(|figure| args.only.as_ref().is_none_or(|only| figure.name.contains(only)));
+    figures.retain(|figure| !args.without.iter().any(|part| figure.name.contains(part)));
     println!("| figure | rsl | the best other | ratio | others |\n|---|---|---|---|---|");
     for figure in &figures {
         while let Some(cells) = values.next_round(figure, args) {

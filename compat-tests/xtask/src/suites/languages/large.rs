@@ -2,8 +2,8 @@
 //! explains the rows.
 //!
 //! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that
-//! the parent module describes. With `prove_checkpoints=off` its state has no digest either. With the argument
-//! `snapshot` it has the helper's snapshot. It answers these calls, one at a time:
+//! the parent module describes. With `prove_checkpoints=off` its state has no digest either. With the
+//! argument `snapshot` it has the helper's snapshot. It answers these calls, one at a time:
 //!
 //! | call | its value |
 //! |---|---|
