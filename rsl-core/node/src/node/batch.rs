@@ -76,7 +76,11 @@ impl Appended {
     ///
     /// # Errors
     /// When the log has failed.
-    pub fn new(files: &Files, log: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
+    pub fn new(
+        files: &Files,
+        log: &mut LogWriter,
+        batches: impl IntoIterator<Item = Batch>,
+    ) -> Result<Appended, LogWriteError> {
         let mut all = Appended::default();
         for batch in batches {
             all.written.metadata_writes += batch.metadata_writes.len();

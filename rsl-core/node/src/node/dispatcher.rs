@@ -92,13 +92,15 @@ impl Dispatcher {
         }
         metadata.written(written.metadata_writes);
         let Some(through) = written.through else { return false };
-        let Some(released) = self.appends.written(through, &self.state.progress) else { return false };
+        if !self.appends.written(through, &self.state.progress) {
+            return false;
+        }
         self.batch_delay.written(written.took);
         if self.state.stored.is_on() {
             // Wake execution, because the next decree may have been waiting for its vote to become durable.
             actions.push(Action::Apply(Vec::new()));
         }
-        actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
+        self.appends.outbox.release(through, |to, message| actions.push(Action::Send(to, message)));
         actions.push(Action::Flush);
         events.push(Event::Appended { through });
         true
@@ -124,8 +126,12 @@ impl Dispatcher {
         let request_queue = &self.state.request_queue;
         self.batch_delay.set_pipelining(is_pipelining && role == Role::Primary);
         let Taken { commands, forwards, since } = self.batch_delay.take(now, role, request_queue);
-        events.extend(commands.into_iter().map(Event::Command));
-        actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
+        for command in commands {
+            events.push(Event::Command(command));
+        }
+        if let Some(since) = since {
+            actions.push(Action::Observe(Observation::Queued(now.since(since))));
+        }
         if !forwards.is_empty() {
             events.push(Event::Forward(forwards));
         }

@@ -1,6 +1,7 @@
 //! The parts of a member that the legacy library lacks, and the order in which they run in each turn of the
 //! event loop.
 
+use std::hint::cold_path;
 use std::mem;
 use std::net::SocketAddrV4;
 use std::sync::atomic::Ordering;
@@ -147,6 +148,7 @@ impl Member {
 
     fn watch_wishes(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
+            cold_path();
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
             let had_need = self.wishes.needs_checkpoint();
             self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
@@ -157,6 +159,7 @@ impl Member {
     }
 
     /// Notifies all components of the member that the engine has switched to this configuration.
+    #[cold]
     fn enter(
         &mut self,
         cx: &mut Context,
@@ -178,6 +181,7 @@ impl Member {
 
     /// Fills in an outgoing request for log entries or a checkpoint. The added fields let the source verify
     /// this replica's set and history, and resume an interrupted copy.
+    #[cold]
     fn prepare_fetch(
         &mut self,
         cx: &Context,
@@ -208,6 +212,7 @@ impl Member {
     }
 
     /// Answers the engine's `CanBecomePrimary` query. Returns `None` if the application must answer instead.
+    #[cold]
     fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
         // A replica that has lost its identity file must not lead: it would give the set a new identity, and
         // it has also lost its recorded list of members [V7-45].
@@ -232,7 +237,7 @@ impl Member {
         actions: &mut Vec<Action>,
     ) {
         match event {
-            NodeEvent::Packet(from, message, announcement) => {
+            NodeEvent::Packet(from, ref message, ref announcement) => {
                 self.receive(cx, now, from, message, announcement.as_deref(), actions)
             }
             // The legacy library knows neither a handover nor the heartbeats with which one begins.
@@ -324,12 +329,15 @@ impl Member {
         actions: &mut Vec<Action>,
     ) -> Option<StopReason> {
         let now = turn.now;
-        actions.extend(self.identity.step(now, &cx.core, turn.environment));
+        if let Some(action) = self.identity.step(now, &cx.core, turn.environment) {
+            actions.push(action);
+        }
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             actions.push(Action::Scrub);
         }
         self.file_watch.watch(cx, &self.identity, turn, actions);
         if turn.is_periodic {
+            cold_path();
             self.refusals.forget_told();
             let of_service = self.service.compare(cx, now);
             self.summaries.judge(cx, &mut self.identity, now, of_service);
@@ -337,6 +345,7 @@ impl Member {
         }
         self.founding.watch(cx, &self.identity, turn);
         if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
+            cold_path();
             self.summaries.update_held(&cx.core, is_logged);
             let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
             let for_repair = if is_repairing { cx.core.status().copy_at } else { None };
@@ -346,22 +355,23 @@ impl Member {
         self.restart.take()
     }
 
-    /// Inspects an effect before it becomes an action, and may change or drop it.
+    /// Inspects an effect before it becomes an action, and may change it. Returns false if it must be
+    /// dropped.
     pub(super) fn review(
         &mut self,
         cx: &mut Context,
         now: Instant,
-        mut effect: Effect,
+        effect: &mut Effect,
         actions: &mut Vec<Action>,
-    ) -> Option<Effect> {
-        match &mut effect {
-            Effect::Send { message, .. } if self.refusals.withholds(now, message) => return None,
+    ) -> bool {
+        match effect {
+            Effect::Send { message, .. } if self.refusals.withholds(now, message) => return false,
             Effect::Send { to, message, .. } => self.links.sent(now, *to, message),
             Effect::Peers(configuration) => self.enter(cx, now, configuration, actions),
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
                 if let Some(answer) = self.own_answer(cx, now) {
                     cx.events.push(Event::Answered { question: *question, answer });
-                    return None;
+                    return false;
                 }
             }
             // Refuse the save: the replica was started with the wrong list of members, and a checkpoint would
@@ -370,11 +380,11 @@ impl Member {
                 if self.identity.has_other_list_for(request.configuration.number) =>
             {
                 cx.events.push(Event::Saved(SaveOutcome::Failed));
-                return None;
+                return false;
             }
             Effect::Apply(apply) => {
                 if self.service.leads_without_state(cx, apply) {
-                    return None;
+                    return false;
                 } else if let Apply::Execute { vote, .. } = apply {
                     self.service.read_ahead(cx, vote);
                     if let Some(members) = vote.reconfiguration() {
@@ -388,9 +398,10 @@ impl Member {
             Effect::Report(report) => cx.reports.tell(now, report),
             _ => {}
         }
-        Some(effect)
+        true
     }
 
+    #[cold]
     pub(super) fn trouble(&self, cx: &Context) -> Trouble {
         let verdict = || Some(self.service.verdict_finding(cx)?.to_string());
         let difference = self.summaries.difference().or_else(verdict);

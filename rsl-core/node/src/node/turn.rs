@@ -46,7 +46,7 @@ impl ReplicaNode {
                 }
             }
             NodeEvent::Written(Err(error)) => actions.push(log_failed(&error)),
-            event => {
+            _ => {
                 self.cx.wants_links |= needs_links(&event);
                 self.dispatcher.note_checkpoint(&event);
                 self.member.take(&mut self.cx, now, event, actions);
@@ -126,7 +126,9 @@ impl ReplicaNode {
         let is_logged =
             !self.dispatcher.appends.are_pending() && !self.dispatcher.output.effects.iter().any(appends);
         let restart = self.member.end_turn(&mut self.cx, turn, is_logged, actions);
-        self.dispatcher.output.effects.extend(restart.map(Effect::Stop));
+        if let Some(reason) = restart {
+            self.dispatcher.output.effects.push(Effect::Stop(reason));
+        }
         if turn.is_periodic {
             let trouble = self.member.trouble(&self.cx);
             readiness::check(&mut self.cx, trouble, now);
@@ -226,8 +228,8 @@ impl ReplicaNode {
     fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let mut deferred = DeferredEffects::default();
         let mut effects = mem::take(&mut self.dispatcher.output.effects);
-        for effect in effects.drain(..) {
-            if let Some(effect) = self.member.review(&mut self.cx, now, effect, actions) {
+        for mut effect in effects.drain(..) {
+            if self.member.review(&mut self.cx, now, &mut effect, actions) {
                 let core = &self.cx.core;
                 self.dispatcher.order_effect(
                     now,

@@ -306,6 +306,14 @@ impl Request<'_> {
     /// Parses a request from arbitrary bytes.
     #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
+        match bytes {
+            [COMMAND, command @ ..] => Ok(Request { kind: Kind::Command, time: None, command }),
+            _ => Request::parse_fields(bytes),
+        }
+    }
+
+    /// The part of `parse` that is too long to be inlined into the loops over a batch.
+    fn parse_fields(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
         let (kind, mut rest) = bytes.split_first().ok_or(BadRequest::Short)?;
         let mut number = || take(&mut rest).map(u64::from_le_bytes);
         let time = if kind & TIMED == 0 { None } else { Some(Time(number()?)) };
@@ -326,14 +334,14 @@ impl Request<'_> {
             RESET_TIME => Kind::ResetTime,
             kind => return Err(BadRequest::Kind(kind)),
         };
-        if kind == Kind::Alarm && [CHECK, DEMANDED_CHECK].contains(&rest) {
+        if matches!(kind, Kind::Alarm) && [CHECK, DEMANDED_CHECK].contains(&rest) {
             return Ok(Request {
                 kind: Kind::Check { is_demanded: rest == DEMANDED_CHECK },
                 time,
                 command: &[],
             });
         }
-        if kind == Kind::Alarm
+        if matches!(kind, Kind::Alarm)
             && let Some(kind) = Kind::about_the_past(bytes)
         {
             return Ok(Request { kind, time, command: &[] });

@@ -1,7 +1,6 @@
 //! The protocol state that every part of the engine reads. The parts borrow it immutably; only the methods of
 //! `Engine` change it.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -10,7 +9,9 @@ use super::log_book::{AcceptorState, LogBook};
 use super::settings::Parameters;
 use super::status::PeerVote;
 use super::window::Newest;
-use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node, Position, ProtocolVersion};
+use crate::types::{
+    Ballot, Configuration, Decree, Instant, MemberId, MemberMap, Node, Position, ProtocolVersion,
+};
 use crate::wire::{Header, Reach, Vote, VoteContent};
 
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
@@ -121,7 +122,7 @@ pub(super) struct Context {
     /// The configuration that votes on the next decree.
     pub(super) configuration: Configuration,
     /// The other members of `configuration`.
-    pub(super) peers: BTreeMap<MemberId, Peer>,
+    pub(super) peers: MemberMap<Peer>,
     /// Whether this replica is a voting member of `configuration`.
     pub(super) votes: bool,
     /// The number of peers that vote.

@@ -1,7 +1,5 @@
 //! The parts of the engine, and how the engine starts and stops.
 
-use std::collections::BTreeMap;
-
 use super::acceptor::Acceptor;
 use super::bootstrap::Bootstrapping;
 use super::checkpointing::Checkpointing;
@@ -28,7 +26,7 @@ use super::settings::Parameters;
 use super::subscription::Subscription;
 use super::turn::Deferred;
 use super::window::LogWindow;
-use crate::types::Instant;
+use crate::types::{Instant, MemberMap};
 
 /// The consensus state machine of one replica.
 ///
@@ -118,7 +116,7 @@ impl Engine {
                 accepted: disk.accepted,
                 promised: disk.promised,
                 configuration: disk.voting_configuration,
-                peers: BTreeMap::new(),
+                peers: MemberMap::default(),
                 votes: false,
                 voting_peers: 0,
                 lacks_state,

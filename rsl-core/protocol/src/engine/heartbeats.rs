@@ -4,14 +4,13 @@
 //! An idle set writes nothing to its logs while all members report that they have the newest vote and need no
 //! further vote.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::context::{Context, Role, SHORTEST_PERIOD};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::proposer::Proposer;
-use crate::types::{Decree, Instant, MemberId, RareBranch};
+use crate::types::{Decree, Instant, MemberId, MemberMap, RareBranch};
 use crate::wire::{Heartbeat, HeartbeatResponse, Named};
 
 /// How long the primary waits for a next vote before it announces a commit in a separate `Chosen` message.
@@ -33,7 +32,7 @@ struct Subscriber {
 /// The primary's state for the members that subscribe to its heartbeats, during one term.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
-    subscribers: BTreeMap<MemberId, Subscriber>,
+    subscribers: MemberMap<Subscriber>,
     /// The timestamp of the last heartbeat.
     last: Instant,
     /// When the next heartbeat is due.
@@ -87,7 +86,7 @@ impl Heartbeats {
 
     pub(super) fn on_subscribe(&mut self, cx: &Context, member: MemberId) {
         if cx.role == Role::Primary && cx.version.has_primary_cookie() {
-            self.subscribers.entry(member).or_default().heard_at = cx.now;
+            self.subscribers.get_or_insert(member, Subscriber::default()).heard_at = cx.now;
             self.next_at = cx.now;
         }
     }
@@ -133,7 +132,7 @@ impl Heartbeats {
     }
 
     pub(super) fn forget_leases(&mut self) {
-        for known in self.subscribers.values_mut() {
+        for (_, known) in self.subscribers.iter_mut() {
             known.lease_until = Instant(0);
         }
     }
@@ -204,7 +203,7 @@ impl Heartbeats {
         }
         let is_due =
             cx.now >= *tells_at.get_or_insert(cx.now + CHOSEN_DELAY) || Some(passed) == proposer.fence(cx);
-        for (member, known) in subscribers {
+        for (member, known) in subscribers.iter_mut() {
             if known.told < passed && (is_due || known.awaits > known.told.max(*told)) {
                 known.told = passed;
                 out.send(cx, Destination::Peer(*member), Named::Chosen(cx.term_header(), passed));

@@ -27,6 +27,7 @@ impl Outbox {
 
     /// Buffers a message until the append `after` is durable. Returns the message instead if it can be sent
     /// at once.
+    #[inline]
     pub fn submit(
         &mut self,
         to: Destination,
@@ -48,14 +49,19 @@ impl Outbox {
     /// Records that all appends up to `through` are durable. Returns the messages that may now be sent, in
     /// the order of submission.
     pub fn appended(&mut self, through: AppendSeq) -> Vec<(Destination, Message)> {
+        let mut released = Vec::new();
+        self.release(through, |to, message| released.push((to, message)));
+        released
+    }
+
+    /// Like [`appended`](Self::appended), but passes each message to `send`.
+    pub fn release(&mut self, through: AppendSeq, mut send: impl FnMut(Destination, Message)) {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;
-        // Messages are large, so each is moved only once, into a list of exactly the right size.
-        let mut released =
-            Vec::with_capacity(self.waiting.iter().filter(|(seq, ..)| *seq <= through).count());
         while let Some(at) = self.waiting.iter().position(|(seq, ..)| *seq <= through) {
-            released.extend(self.waiting.remove(at).map(|(_, to, message)| (to, message)));
+            if let Some((_, to, message)) = self.waiting.remove(at) {
+                send(to, message);
+            }
         }
-        released
     }
 }

@@ -22,7 +22,7 @@ use super::leadership::Tenure;
 use super::report::Report;
 use super::subscription::Subscription;
 use super::window::LogWindow;
-use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberMap, MemberSet, Position, ProtocolVersion};
 use crate::wire::{EncodeError, Header, Named, Placement, PrimaryCookie, Vote, VoteContent};
 
 pub(super) use forwarded::Share;
@@ -57,7 +57,7 @@ pub(super) struct Proposer {
     is_primary: bool,
     /// The highest decree in flight that each member has acknowledged. With pipelining, an acknowledgement
     /// also covers all earlier decrees.
-    acks: BTreeMap<MemberId, Decree>,
+    acks: MemberMap<Decree>,
     /// When the primary checks whether to resend its outstanding vote.
     resend_at: Option<Instant>,
     /// The proposed votes that have no majority yet, oldest first. By the rules of versions 1 to 6 there is
@@ -269,7 +269,7 @@ impl Proposer {
 
     /// Drops the state of the previous role, even if the replica enters the same role again.
     pub(super) fn enter_role(&mut self, cx: &Context) {
-        self.acks.clear();
+        self.acks = MemberMap::default();
         self.resend_at = None;
         self.is_stalled = false;
         self.is_slowed = false;
@@ -425,7 +425,7 @@ impl Proposer {
         let position = header.position();
         let is_in_flight = self.outstanding.iter().any(|outstanding| outstanding.vote.position() == position);
         if is_in_flight {
-            let known = self.acks.entry(header.member).or_default();
+            let known = self.acks.get_or_insert(header.member, Decree::ZERO);
             *known = position.decree.max(*known);
         }
         is_in_flight

@@ -100,12 +100,12 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_message(&mut self, from: Origin, message: Named) {
+    pub(super) fn on_message(&mut self, from: Origin, message: &Named) {
         match message {
             Named::Bootstrap(bootstrap) => {
-                self.bootstrap.on_message(&self.cx, &mut self.out, &from, &bootstrap)
+                self.bootstrap.on_message(&self.cx, &mut self.out, &from, bootstrap)
             }
-            Named::DefunctConfiguration(header) => self.on_defunct(&from, &header),
+            Named::DefunctConfiguration(header) => self.on_defunct(&from, header),
             message if message.header().configuration <= self.membership.defunct() => {
                 self.membership.answer_defunct(&self.cx, &mut self.out, &from);
                 let member = message.header().member;
@@ -123,9 +123,9 @@ impl Engine {
                     );
                 }
             }
-            Named::Join(join) => self.on_join(&from, &join),
+            Named::Join(join) => self.on_join(&from, join),
             Named::JoinRequest(header) => {
-                on_join_request(&self.cx, &mut self.out, &self.admission, &self.checkpoints, &from, &header)
+                on_join_request(&self.cx, &mut self.out, &self.admission, &self.checkpoints, &from, header)
             }
             message => {
                 if self.verify(&from, message.header(), message.traits().sets_ballot) {
@@ -135,26 +135,26 @@ impl Engine {
         }
     }
 
-    fn dispatch(&mut self, from: Origin, message: Named) {
+    fn dispatch(&mut self, from: Origin, message: &Named) {
         tracing::trace!(id = %message.kind(), position = %message.header().position(), from = %message.header().member, "message");
         match message {
             Named::VoteAccepted(header) => {
                 self.leadership.note_response(&self.cx, header.member);
-                self.on_vote_accepted(&header);
+                self.on_vote_accepted(header);
             }
             Named::VoteLearned(header) => {
                 self.leadership.note_response(&self.cx, header.member);
-                self.on_vote_learned(&header);
+                self.on_vote_learned(header);
             }
-            Named::Prepare(prepare) => self.on_prepare(&from, prepare),
+            Named::Prepare(prepare) => self.on_prepare(&from, prepare.clone()),
             Named::PrepareAccepted(promise) => {
-                self.leadership.on_prepare_accepted(&self.cx, &mut self.out, promise);
+                self.leadership.on_prepare_accepted(&self.cx, &mut self.out, promise.clone());
                 self.check_promises();
             }
-            Named::NotAccepted(header) => self.on_not_accepted(&header),
+            Named::NotAccepted(header) => self.on_not_accepted(header),
             Named::StatusResponse(response) => {
                 self.leadership.note_response(&self.cx, response.header.member);
-                self.on_status_response(&from, response);
+                self.on_status_response(&from, *response);
             }
             Named::ReadIndexResponse(response) => {
                 self.leadership.note_response(&self.cx, response.status.header.member);
@@ -166,9 +166,9 @@ impl Engine {
             }
             Named::InquiryResponse(response) => {
                 self.leadership.note_response(&self.cx, response.status.header.member);
-                self.admission.note_inquiry_answer(&self.cx, &mut self.out, &response);
+                self.admission.note_inquiry_answer(&self.cx, &mut self.out, response);
             }
-            Named::ReconfigurationDecision(header) => self.on_decision(&header, true),
+            Named::ReconfigurationDecision(header) => self.on_decision(header, true),
             // These message types were already handled by `receive` or `on_message`, or are invalid on a
             // packet connection.
             Named::Vote(_)

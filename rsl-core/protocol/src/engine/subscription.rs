@@ -89,6 +89,9 @@ impl Subscription {
     /// Returns when to send the next `Subscribe` request. A request is due in each new term, and whenever the
     /// primary's heartbeats stop.
     pub(super) fn deadline(&self, cx: &Context, forwarder: &Forwarder) -> Option<Instant> {
+        if cx.role != Role::Secondary {
+            return None;
+        }
         let by_setting = cx.settings.fast_failover
             || cx.settings.takes_turns_to_save()
             || cx.settings.read_lease.is_some();
@@ -96,8 +99,7 @@ impl Subscription {
         if !is_wanted {
             return None;
         }
-        let has_primary = cx.role == Role::Secondary
-            && cx.accepted.ballot() == cx.promised
+        let has_primary = cx.accepted.ballot() == cx.promised
             && cx.peers.contains_key(&cx.promised.member)
             && cx.version.has_primary_cookie();
         let is_new = self.term != cx.term();

@@ -313,12 +313,13 @@ impl Engine {
     /// dropped [PROTO-52].
     fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
-        for (from, message) in messages.drain(..) {
+        for (from, message) in &*messages {
             if self.cx.stopped || self.cx.differs || self.cx.configuration.number != configuration {
                 break;
             }
-            self.on_message(from, message);
+            self.on_message(*from, message);
         }
+        messages.clear();
     }
 
     /// Runs the timers of the current role [PROTO-115] [PROTO-175] [PROTO-176].

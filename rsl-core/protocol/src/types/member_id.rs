@@ -13,8 +13,10 @@ pub const MAX_MEMBER_ID: usize = 63;
 /// Quirk: ids are ordered by length first, then bytewise [WIRE-66]; for canonical decimals that is numeric
 /// order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(C)]
 pub struct MemberId {
     length: u8,
+    /// The id, followed by zeroes.
     bytes: [u8; MAX_MEMBER_ID],
 }
 
@@ -65,6 +67,25 @@ impl MemberId {
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.length)]
+    }
+
+    /// The id with its padding of zeroes, as in a message, but without the last terminator.
+    pub(crate) const fn padded(&self) -> &[u8; MAX_MEMBER_ID] {
+        &self.bytes
+    }
+
+    /// The length and the first seven bytes, as a number that sorts like them. With `repr(C)` this is one
+    /// load.
+    #[inline]
+    const fn prefix(&self) -> u64 {
+        let [a, b, c, d, e, f, g, ..] = self.bytes;
+        u64::from_be_bytes([self.length, a, b, c, d, e, f, g])
+    }
+
+    /// The bytes after the [prefix](Self::prefix), as numbers that sort like them.
+    #[inline]
+    fn suffix(&self) -> impl Iterator<Item = u64> {
+        self.bytes[7..].as_chunks().0.iter().map(|word| u64::from_be_bytes(*word))
     }
 
     /// Whether this is the empty id.
@@ -142,13 +163,17 @@ impl Default for MemberId {
 }
 
 impl Ord for MemberId {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        // Ids are short, so a loop is faster than a call of memcmp.
-        self.length.cmp(&other.length).then_with(|| self.as_bytes().iter().cmp(other.as_bytes()))
+        match self.prefix().cmp(&other.prefix()) {
+            Ordering::Equal if self.length > 7 => self.suffix().cmp(other.suffix()),
+            order => order,
+        }
     }
 }
 
 impl PartialOrd for MemberId {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -190,6 +215,21 @@ mod tests {
             assert!(id(smaller) < id(larger), "{smaller} < {larger}");
         }
         assert_eq!(id("abc").cmp(&id("abc")), Ordering::Equal);
+    }
+
+    #[test]
+    fn a_difference_counts_at_each_place_of_an_id() {
+        for length in 1..=MAX_MEMBER_ID {
+            for place in 0..length {
+                let mut lower = vec![0xff; length];
+                lower[place] = 0x7f;
+                let mut higher = vec![0xff; place + 1];
+                higher.resize(length, 1);
+                let [lower, higher] = [lower, higher].map(|bytes| MemberId::from_bytes(&bytes).unwrap());
+                assert_eq!(lower.cmp(&higher), Ordering::Less, "{place} of {length}");
+                assert_eq!(higher.cmp(&higher), Ordering::Equal);
+            }
+        }
     }
 
     /// [WIRE-63] [WIRE-64] [WIRE-65]

@@ -7,6 +7,7 @@ mod decree;
 mod identity;
 mod log_limit;
 mod member_id;
+mod member_map;
 mod members;
 mod rare;
 mod text;
@@ -19,6 +20,8 @@ pub use decree::Decree;
 pub use identity::{DirectoryId, Fork, IdentifierError, SetClaim, SetId, SetProposal};
 pub use log_limit::{LogLimit, TopicLimits};
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
+#[doc(hidden)]
+pub use member_map::MemberMap;
 pub use members::{
     Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, NON_VOTING, Node,
 };

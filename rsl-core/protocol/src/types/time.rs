@@ -16,23 +16,32 @@ pub struct Instant(pub u64);
 impl Instant {
     /// The time since `earlier`; zero when `earlier` is later.
     #[must_use]
+    #[inline]
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 
+/// Like `Duration::as_micros`, but saturates at 64 bits, which avoids the slower arithmetic with 128.
+#[inline]
+fn micros(duration: Duration) -> u64 {
+    duration.as_secs().saturating_mul(1_000_000).saturating_add(duration.subsec_micros().into())
+}
+
 impl Add<Duration> for Instant {
     type Output = Instant;
 
+    #[inline]
     fn add(self, duration: Duration) -> Instant {
-        Instant(self.0.saturating_add(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)))
+        Instant(self.0.saturating_add(micros(duration)))
     }
 }
 
 impl Sub<Duration> for Instant {
     type Output = Instant;
 
+    #[inline]
     fn sub(self, duration: Duration) -> Instant {
-        Instant(self.0.saturating_sub(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)))
+        Instant(self.0.saturating_sub(micros(duration)))
     }
 }

@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use crc_fast::{CrcParams, Digest};
+use crc_fast::CrcParams;
 
 /// The polynomial P, which is also the checksum of the empty string [WIRE-53] [WIRE-55].
 pub const EMPTY: u64 = 0xA795_D0F2_9B4D_CDF8;
@@ -101,9 +101,7 @@ fn advance(register: u64, bytes: &[u8]) -> u64 {
     let mut parameters = *PARAMETERS;
     parameters.init = register;
     parameters.init_algorithm = register;
-    let mut digest = Digest::new_with_params(parameters);
-    digest.update(bytes);
-    digest.finalize()
+    crc_fast::checksum_with_params(parameters, bytes)
 }
 
 /// Computes the checksum of bytes that arrive in pieces.

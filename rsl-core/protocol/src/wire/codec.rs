@@ -206,8 +206,8 @@ impl<'a> Reader<'a> {
 /// different id [WIRE-65] [HARD-13].
 pub fn put_member_id(id: MemberId, version: ProtocolVersion, out: &mut BytesMut) -> Result<(), EncodeError> {
     if version.has_string_ids() {
-        out.put_slice(id.as_bytes());
-        out.put_bytes(0, 64 - id.as_bytes().len());
+        out.extend_from_slice(id.padded());
+        out.extend_from_slice(&[0]);
     } else {
         let number = if id.is_canonical_number() { id.as_number() } else { None };
         out.put_u64_le(number.ok_or(EncodeError::IdNotNumeric { id, version })?);

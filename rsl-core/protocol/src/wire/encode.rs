@@ -28,10 +28,10 @@ impl Message {
     /// If the message is malformed. The caller should drop the message and keep the connection [WIRE-18].
     pub fn decode(bytes: &Bytes) -> Result<Message, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let RawHeader { header, id, .. } = read_header(&mut reader)?;
+        let raw @ RawHeader { header, id, .. } = read_header(&mut reader)?;
         let id = MessageId::from_number(id).ok_or(DecodeError::UnknownId(id))?;
         Ok(match id {
-            MessageId::Vote => Message::Vote(Vote::decode(bytes)?),
+            MessageId::Vote => Message::Vote(Vote::decode_after(&raw, reader, bytes, CookieLimit::Enforced)?),
             MessageId::VoteAccepted => Message::VoteAccepted(header),
             MessageId::Prepare => {
                 let cookie = reader.primary_cookie(header.version)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, length_u32, member_set_size, put_primary_cookie};
-use super::header::{CHECKSUM_FIELD, LINKED, put_header, read_header};
+use super::header::{CHECKSUM_FIELD, LINKED, RawHeader, put_header, read_header};
 use super::{DecodeError, EncodeError, Header, MessageId, PrimaryCookie, checksum, message_checksum};
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, Position, ProtocolVersion};
 
@@ -164,6 +164,16 @@ impl Vote {
     fn decode_with(bytes: &Bytes, limit: CookieLimit) -> Result<Vote, DecodeError> {
         let mut reader = Reader::new(bytes);
         let raw = read_header(&mut reader)?;
+        Vote::decode_after(&raw, reader, bytes, limit)
+    }
+
+    /// Decodes the rest of the vote in `bytes`, whose header `reader` has just read.
+    pub(super) fn decode_after(
+        raw: &RawHeader,
+        mut reader: Reader<'_>,
+        bytes: &Bytes,
+        limit: CookieLimit,
+    ) -> Result<Vote, DecodeError> {
         let version = raw.header.version;
         // Checked before anything of that length is read [HARD-8].
         let length = usize::try_from(raw.length).map_err(|_| DecodeError::BadLength(raw.length))?;

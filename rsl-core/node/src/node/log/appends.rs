@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 
-use crate::engine::{AppendSeq, Destination, Limits, Outbox};
+use crate::engine::{AppendSeq, Limits, Outbox};
 use crate::format;
 use crate::shared::Progress;
 use crate::types::Decree;
-use crate::wire::Message;
 
 #[derive(Debug, Default)]
 pub(crate) struct Appends {
@@ -67,20 +66,15 @@ impl Appends {
         }
     }
 
-    /// Records that the log is durable up to `through`, and returns the messages that can now be sent. `None`
-    /// if `through` was already durable.
-    pub(crate) fn written(
-        &mut self,
-        through: AppendSeq,
-        progress: &Progress,
-    ) -> Option<Vec<(Destination, Message)>> {
+    /// Records that the log is durable up to `through`. Returns false if that was already known.
+    pub(crate) fn written(&mut self, through: AppendSeq, progress: &Progress) -> bool {
         if through <= self.durable {
-            return None;
+            return false;
         }
         self.durable = through;
         while self.unlogged.pop_front_if(|(last, _)| *last <= through).is_some() {}
         self.publish(progress);
-        Some(self.outbox.appended(through))
+        true
     }
 
     /// Publishes the first decree whose vote cannot be read from the log yet.

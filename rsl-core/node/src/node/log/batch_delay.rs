@@ -155,9 +155,9 @@ impl BatchDelay {
     /// flight. If not, arranges for the event loop to be woken once enough requests have arrived.
     fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
-        let next_at = match self.pace.next_at(now) {
-            Some(at) if self.may_overlap() => at,
-            _ => return request_queue.want(self.full) >= self.full && self.is_pipelining,
+        let next_at = if self.may_overlap() { self.pace.next_at(now) } else { None };
+        let Some(next_at) = next_at else {
+            return request_queue.want(self.full) >= self.full && self.is_pipelining;
         };
         let waiting = request_queue.want(1);
         if waiting > 0 && now >= next_at {

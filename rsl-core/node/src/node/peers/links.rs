@@ -6,14 +6,13 @@
 //! the replica replaces the connection. Whenever a connection has ended, the engine resends its unanswered
 //! messages.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::{Destination, Engine, Event, PeerLink};
 use crate::node::Action;
 use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::REPEAT_INTERVAL;
-use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, MemberMap, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
 
 /// The minimum time that a connection must be silent before it is replaced. It is long enough to tolerate one
@@ -68,7 +67,7 @@ impl Link {
 
 #[derive(Debug)]
 pub(crate) struct Links {
-    links: BTreeMap<MemberId, Link>,
+    links: MemberMap<Link>,
     /// How long the replica waits for an answer before it sends a probe, and then for the answer to the
     /// probe.
     patience: Duration,
@@ -81,7 +80,7 @@ pub(crate) struct Links {
 impl Links {
     pub(crate) fn new(election_delay: Duration) -> Links {
         Links {
-            links: BTreeMap::new(),
+            links: MemberMap::default(),
             patience: election_delay.max(SHORTEST_SILENCE) / 2,
             due_at: None,
             moving: Vec::new(),
@@ -157,19 +156,25 @@ impl Links {
     /// Starts the reply timeout for each recipient, if `message` expects a reply. Only outbound connections
     /// are tracked.
     pub(crate) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
-        let peers = match to {
-            Destination::Connection(_) => return,
-            _ if !is_question(message.kind()) => return,
-            Destination::AllPeers => self.links.range_mut(..),
-            Destination::Peer(member) => self.links.range_mut(member..=member),
-        };
+        if matches!(to, Destination::Connection(_)) || !is_question(message.kind()) {
+            return;
+        }
         let until = now + self.patience;
-        for (_, link) in peers {
+        let expect = |link: &mut Link| {
             let has_receipts = link.has_receipts();
             let silence = link.silence.get_or_insert(Silence { until, is_probed: false });
             if !has_receipts && !silence.is_probed {
                 let takes = Duration::from_micros(message.encoded_len() * MAX_MICROS_PER_BYTE);
                 silence.until = silence.until.max(now + takes);
+            }
+        };
+        if let Destination::Peer(member) = to {
+            if let Some(link) = self.links.get_mut(&member) {
+                expect(link);
+            }
+        } else {
+            for (_, link) in self.links.iter_mut() {
+                expect(link);
             }
         }
         self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
@@ -266,7 +271,7 @@ impl Links {
     /// connections.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
-        for (member, link) in &mut self.links {
+        for (member, link) in self.links.iter_mut() {
             if link.reset_at.take_if(|at| *at <= now).is_some() {
                 due.push((*member, Remedy::SendAgain));
             }

@@ -7,11 +7,11 @@
 //! catches up before it votes. A host that is restored from a memory snapshot loses data without restarting
 //! its replica. To detect that, the messages of a running member are also compared with its earlier reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::engine::{Caller, Engine};
 use crate::format::{DirectoryRecord, MemberRecord};
-use crate::types::{Decree, DirectoryId, MemberId};
+use crate::types::{Decree, DirectoryId, MemberId, MemberMap};
 use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 
 /// An upper bound for directory generations, which is higher than any real decree. Without it, a huge value
@@ -63,10 +63,10 @@ pub(crate) struct Generations {
     /// The other members of the configuration. `members` holds the directory generation and log position that
     /// each of them last reported.
     peers: BTreeSet<MemberId>,
-    members: BTreeMap<MemberId, Known>,
+    members: MemberMap<Known>,
     /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
     /// reports received since this replica started.
-    directories: BTreeMap<MemberId, DirectoryId>,
+    directories: MemberMap<DirectoryId>,
     /// These two flags say what still has to be written to the identity file: a peer's new generation, or
     /// only a peer's new log position.
     has_new_generation: bool,
@@ -96,7 +96,7 @@ impl Generations {
             is_in_doubt: core.must_relearn(),
             peers: BTreeSet::new(),
             members: record.members.iter().map(known).collect(),
-            directories: BTreeMap::new(),
+            directories: MemberMap::default(),
             has_new_generation: false,
             has_progress: false,
         }
@@ -264,7 +264,7 @@ impl Generations {
     pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
         record.generation = self.own;
         (record.members, record.ballots) = Default::default();
-        for (&member, &Known { demand: Demand { generation, held }, incarnation }) in &self.members {
+        for (&member, &Known { demand: Demand { generation, held }, incarnation }) in self.members.iter() {
             if (generation, held.decree) > (0, Decree::ZERO) {
                 record.members.push(MemberRecord { member, generation, held: held.decree, incarnation });
                 record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
@@ -305,8 +305,8 @@ mod tests {
             began_with: reach(10, 100, 3),
             is_in_doubt,
             peers: [member()].into(),
-            members: BTreeMap::new(),
-            directories: BTreeMap::new(),
+            members: MemberMap::default(),
+            directories: MemberMap::default(),
             has_new_generation: false,
             has_progress: false,
         }

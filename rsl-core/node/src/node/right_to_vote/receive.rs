@@ -53,8 +53,8 @@ impl Refusals {
     /// engine must not see the response, or it would append that member's entries to the local log.
     fn is_of_other_history(&self, now: Instant, message: &Message) -> bool {
         let refused_at = self.other_history_at.get(&message.header().member);
-        message.kind() == Kind::StatusResponse
-            && refused_at.is_some_and(|at| now.since(*at) < REFUSAL_LIFETIME)
+        refused_at.is_some_and(|at| now.since(*at) < REFUSAL_LIFETIME)
+            && message.kind() == Kind::StatusResponse
     }
 
     /// Whether to drop an outgoing invitation because another replica runs under this member id at another
@@ -86,7 +86,7 @@ impl Member {
         cx: &mut Context,
         now: Instant,
         from: Origin,
-        message: Message,
+        message: &Message,
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
@@ -97,12 +97,12 @@ impl Member {
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
         machine.set_asking_list(now < identity.asks_list_until);
-        let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
+        let mut passed = machine.check(now, view(&cx.core), &from, message, announcement);
         // A member with a state on disk never switches to another set, because its store would still hold the
         // former set's state.
         if passed == Err(Refusal::OtherSet)
             && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
-            && identity.may_leave_for(&from, &message)
+            && identity.may_leave_for(&from, message)
             && !cx.state.stored.is_on()
         {
             tracing::warn!(
@@ -112,7 +112,7 @@ impl Member {
             cx.events.push(Event::OtherSet);
             identity.leave_for(now, set, &cx.core, actions);
             *cx.state.service.repairs.lock() = Repairs::default();
-            passed = identity.machine.check(now, view(&cx.core), &from, &message, announcement);
+            passed = identity.machine.check(now, view(&cx.core), &from, message, announcement);
         }
         if passed == Err(Refusal::OtherSet)
             && (kind, from.direction) == (Kind::Reminder, Direction::Outbound)
@@ -145,13 +145,13 @@ impl Member {
             // Messages from unlisted replicas still go to the engine. They count towards no majority, but a
             // founder must know that such a replica exists.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
-            self.refuse(cx, &arrival, &message, refusal, actions);
+            self.refuse(cx, &arrival, message, refusal, actions);
             // Answer anonymous status queries, so that a replica of another set can see whom it has reached.
             // A sender at the wrong address gets a reply only to a plain `StatusQuery`, because replies to
             // the other queries count towards a majority.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
-                cx.events.push(Event::Message { from, message });
+                cx.events.push(Event::Message { from, message: message.clone() });
             }
             return;
         }
@@ -162,27 +162,29 @@ impl Member {
             && caller.is_some_and(|caller| caller.settled.is_none())
             && message.header().configuration > cx.core.reached().1
         {
-            return self.answer_only(cx, from, &message);
+            return self.answer_only(cx, from, message);
         }
-        if machine.is_foreign_invitation(&from, &message) {
+        if machine.is_foreign_invitation(&from, message) {
             return;
         }
         if from.direction == Direction::Outbound {
-            self.note_answer(cx, now, &message, announcement);
+            self.note_answer(cx, now, message, announcement);
         }
         if kind == Kind::Summary {
             self.summaries.note_sign_of(now, member);
         }
-        if is_adrift && !self.may_take_from(cx, now, &arrival, &message, actions) {
+        if is_adrift && !self.may_take_from(cx, now, &arrival, message, actions) {
             return;
         }
         if matches!(
             kind,
             Kind::Summary | Kind::MemberNote | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer
         ) {
-            return self.take_parcel(cx, now, &arrival, message.into(), actions);
+            return self.take_parcel(cx, now, &arrival, message.clone().into(), actions);
         }
-        self.hear_history(cx, now, &arrival, arrival.statement, Vec::new());
+        if statement.is_some() {
+            self.hear_history(cx, now, &arrival, statement, Vec::new());
+        }
         let held = match &message {
             // The member's newest record does not count as durable, because a restarting member drops a torn
             // last record.
@@ -192,10 +194,10 @@ impl Member {
                     ballot: cx.core.reach().ballot,
                 })
             }
-            _ => Announcement::fits(&message).then(Held::default),
+            _ => Announcement::fits(message).then(Held::default),
         };
-        match self.check_past(cx, &arrival, Some(&message), held) {
-            Err(refusal) => self.refuse(cx, &arrival, &message, refusal, actions),
+        match self.check_past(cx, &arrival, Some(message), held) {
+            Err(refusal) => self.refuse(cx, &arrival, message, refusal, actions),
             Ok(()) => self.take_message(cx, now, &arrival, message, announcement, actions),
         }
     }
@@ -232,6 +234,7 @@ impl Member {
 
     /// Returns whether this replica may process `message` while it has no set identity. The replica adopts
     /// the sender's set identity before it accepts any log record [V7-45].
+    #[cold]
     fn may_take_from(
         &mut self,
         cx: &Context,
@@ -345,6 +348,7 @@ impl Member {
     }
 
     /// Drops a message, and tells the sender why.
+    #[cold]
     fn refuse(
         &mut self,
         cx: &mut Context,
@@ -386,6 +390,7 @@ impl Member {
 
     /// Sends a `Reminder`, which tells the sender whether this replica accepts its messages. Does nothing if
     /// the sender's release does not support `Reminder`.
+    #[cold]
     fn remind(
         &self,
         cx: &Context,
@@ -426,6 +431,7 @@ impl Member {
     }
 
     /// Handles a message that the node processes itself instead of passing it to the engine.
+    #[cold]
     fn take_parcel(
         &mut self,
         cx: &mut Context,
@@ -521,7 +527,7 @@ impl Member {
         cx: &mut Context,
         now: Instant,
         arrival: &Arrival<'_>,
-        message: Message,
+        message: &Message,
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
@@ -542,11 +548,11 @@ impl Member {
                 self.remind(cx, arrival, None, actions);
             }
         }
-        match (&message, announcement) {
-            _ if cx.state.differs() => return self.answer_only(cx, from, &message),
-            _ if self.refusals.is_of_other_history(now, &message) => return,
+        match (message, announcement) {
+            _ if cx.state.differs() => return self.answer_only(cx, from, message),
+            _ if self.refusals.is_of_other_history(now, message) => return,
             _ if identity.has_other_list_for(cx.core.reached().1.max(message.header().configuration)) => {
-                return self.answer_only(cx, from, &message);
+                return self.answer_only(cx, from, message);
             }
             (Message::Join(join), Some(announcement)) => {
                 self.inviters.note(&cx.state, &from, join, announcement, &cx.settings.engine.limits)
@@ -554,11 +560,12 @@ impl Member {
             _ if message.kind() == Kind::Receipt => self.links.moved(now, member),
             _ => {}
         }
-        cx.events.push(Event::Message { from, message });
+        cx.events.push(Event::Message { from, message: message.clone() });
     }
 
     /// Lets the engine answer a plain status query. The sender's id is removed, so that the engine does not
     /// treat the sender as a member.
+    #[cold]
     fn answer_only(&mut self, cx: &mut Context, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });

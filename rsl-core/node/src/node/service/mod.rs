@@ -267,6 +267,7 @@ impl Service {
         let shared = &cx.state.service.has_news;
         self.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
         if mem::take(&mut self.has_news) || is_periodic {
+            std::hint::cold_path();
             self.find_present(cx, peers, now, environment);
             self.watch_clocks(cx, peers, now);
             self.watch_releases(cx, peers);

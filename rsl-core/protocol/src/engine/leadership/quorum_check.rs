@@ -3,7 +3,6 @@
 //! As long as the members reply, a stalled primary only stops proposing (see `watch_progress`). It keeps its
 //! requests until another primary is elected, because no successor would do better if all disks are slow.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Leadership;
@@ -35,7 +34,7 @@ pub(super) struct QuorumCheck {
     /// How long votes have been in flight since a majority last replied.
     unanswered: Duration,
     /// The members that have replied since `unanswered` was last reset.
-    answered: BTreeSet<MemberId>,
+    answered: Vec<MemberId>,
     /// How long the log has been stuck on the same pending write.
     hanging: Duration,
     /// The oldest pending log write at the time of the last check.
@@ -72,7 +71,9 @@ impl Leadership {
             self.answered_at.retain(|known, _| cx.is_voter(*known));
             return self.answered_at.extend(self.failed_at.map(|_| (member, cx.now)));
         }
-        self.check.answered.insert(member);
+        if !self.check.answered.contains(&member) {
+            self.check.answered.push(member);
+        }
         if self.check.answered.len() >= cx.others_needed() {
             self.check.majority_answered();
         }

@@ -53,7 +53,7 @@ impl SetIdentity {
             stated |= supplement.map_or(0, |supplement| supplement.met);
         }
         // The peers' bit sets include this replica, so clear this replica's bit.
-        let own = u32::try_from(self.ports.range(..self.member).count()).ok();
+        let own = u32::try_from(self.ports.keys().filter(|member| **member < self.member).count()).ok();
         (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
     }
 }

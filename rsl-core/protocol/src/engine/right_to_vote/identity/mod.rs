@@ -13,7 +13,6 @@ mod sender_filter;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ pub use sender_filter::{Caller, IdentityAlert};
 use sender_filter::{Expected, SenderFilter};
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin, PeerLink, Role};
-use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, SetClaim, SetId};
+use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, MemberMap, SetClaim, SetId};
 use crate::wire::{Announcement, ListHash, Message, Refusal, Statement, Supplement, VotingStatus};
 
 /// How long to wait before retrying a failed write of the identity file.
@@ -77,9 +76,9 @@ pub struct SetIdentity {
     /// The number of the current configuration.
     configuration: u32,
     /// The ports on which the other members listen for packets.
-    ports: BTreeMap<MemberId, u16>,
+    ports: MemberMap<u16>,
     /// The IP addresses of the other members.
-    addresses: BTreeMap<MemberId, Ipv4Addr>,
+    addresses: MemberMap<Ipv4Addr>,
     /// True if the directory is empty or has lost its set identity. A single member's report is then not
     /// enough to adopt an identity.
     is_adrift: bool,
@@ -105,8 +104,8 @@ impl SetIdentity {
             agreement: Agreement::new(member, announcement.claim, seed),
             sender_filter: SenderFilter::default(),
             configuration: 0,
-            ports: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            ports: MemberMap::default(),
+            addresses: MemberMap::default(),
             is_adrift: false,
             is_asking_list: false,
             unstored: None,
