@@ -175,6 +175,7 @@ impl Connection {
     }
 
     /// Stops writing to the lane. Data that has already arrived on the lane is still read.
+    #[cold]
     fn leave_lane(&mut self, error: &io::Error) {
         let Some(lane) = &mut self.lane else { return };
         self.lost.extend(lane.take_unconfirmed());
@@ -218,6 +219,7 @@ impl Connection {
     }
 
     /// Continues to connect after an event. Returns `Ok(false)` if the connection is not complete yet.
+    #[cold]
     pub(super) fn finish_connecting(&mut self) -> Result<bool, Closed> {
         if let Some(error) = self.socket.take_error()? {
             return Err(error.into());
@@ -358,15 +360,18 @@ impl Connection {
             if std::mem::take(&mut self.on_lane) {
                 queue.rewind();
             }
-            queue.put_first(std::mem::take(&mut self.lost));
+            if !self.lost.is_empty() {
+                queue.put_first(std::mem::take(&mut self.lost));
+            }
         }
         let mut total = 0;
         while self.writable && (!queue.is_empty() || self.has_unsent()) && total < WRITE_BUDGET {
             let result = match &mut self.tls {
                 None => {
-                    let slices = queue.slices();
+                    // A single packet is the usual case, and needs no allocation.
+                    let slices: &[_] = if queue.len() == 1 { &queue.first() } else { &queue.slices() };
                     let offered: usize = slices.iter().map(|slice| slice.len()).sum();
-                    let written = Quiet(&mut self.socket).write_vectored(&slices);
+                    let written = Quiet(&mut self.socket).write_vectored(slices);
                     written.inspect(|count| self.writable &= !cfg!(unix) || *count == offered)
                 }
                 Some(tls) => encrypt(tls, queue, done, &mut Quiet(&mut self.socket)),

@@ -1,6 +1,6 @@
 //! Connections that peers opened: accepting, reading, closing and limiting them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -47,15 +47,19 @@ impl Inbound {
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
         let held = self.connection.buffered() as u64;
         let waits = !self.has_spoken || held > 0;
+        if !waits || self.connection.readable {
+            return None;
+        }
         let patience = PACKET_TIMEOUT.max(2 * send_timeout) + Duration::from_secs(held / MIN_RATE);
-        (waits && !self.connection.readable).then(|| self.since + patience)
+        Some(self.since + patience)
     }
 }
 
-/// All inbound connections, by token.
+/// All inbound connections.
 #[derive(Debug)]
 pub(super) struct Inbounds {
-    open: BTreeMap<usize, Inbound>,
+    /// The connections, sorted by their tokens. They are large, and the boxes keep a removal cheap.
+    open: Vec<(usize, Box<Inbound>)>,
     /// The remote addresses of the open connections.
     addresses: BTreeSet<SocketAddrV4>,
     closed: ClosedConnections,
@@ -63,32 +67,36 @@ pub(super) struct Inbounds {
 
 impl Inbounds {
     pub(super) fn new() -> Inbounds {
-        Inbounds {
-            open: BTreeMap::new(),
-            addresses: BTreeSet::new(),
-            closed: ClosedConnections::new("packet"),
-        }
+        Inbounds { open: Vec::new(), addresses: BTreeSet::new(), closed: ClosedConnections::new("packet") }
     }
 
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
+    fn find(&self, token: usize) -> Option<usize> {
+        self.open.binary_search_by_key(&token, |(known, _)| *known).ok()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&usize, &Inbound)> {
+        self.open.iter().map(|(token, inbound)| (token, &**inbound))
+    }
+
     pub(super) fn get_mut(&mut self, token: usize) -> Option<&mut Inbound> {
-        self.open.get_mut(&token)
+        self.find(token).map(|place| &mut *self.open[place].1)
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Inbound> {
-        self.open.values()
+        self.iter().map(|(_, inbound)| inbound)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&usize, &mut Inbound)> {
-        self.open.iter_mut()
+        self.open.iter_mut().map(|(token, inbound)| (&*token, &mut **inbound))
     }
 
     /// The tokens and addresses of the connections that meet a condition.
     pub(super) fn select(&self, meets: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
-        let selected = self.open.iter().filter(|(_, inbound)| meets(inbound));
+        let selected = self.iter().filter(|(_, inbound)| meets(inbound));
         selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
     }
 
@@ -153,7 +161,7 @@ impl PacketService {
                 let held = inbound.connection.buffered();
                 (held > 0).then_some((stranger, held, token))
             };
-            let Some((_, _, token)) = self.inbound.open.iter().filter_map(weight).max() else {
+            let Some((_, _, token)) = self.inbound.iter().filter_map(weight).max() else {
                 return;
             };
             self.stats.refused += 1;
@@ -174,6 +182,7 @@ impl PacketService {
 
     /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to
     /// free a descriptor [HARD-19] [HARD-103].
+    #[cold]
     pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
         self.listener.pause(now, "connections", error);
         if let Some(token) = connection_limits::least_useful(&self.held_connections()) {
@@ -181,6 +190,7 @@ impl PacketService {
         }
     }
 
+    #[cold]
     pub(super) fn admit(&mut self, now: Instant, socket: TcpStream, remote: SocketAddrV4) {
         if self.inbound.addresses.contains(&remote) {
             self.stats.refused += 1;
@@ -225,7 +235,8 @@ impl PacketService {
                     has_spoken: false,
                     is_member: false,
                 };
-                self.inbound.open.insert(token.0, inbound);
+                // Tokens only grow, so the list stays sorted.
+                self.inbound.open.push((token.0, Box::new(inbound)));
             }
             Err(error) => tracing::debug!(%remote, %error, "accepted connection failed"),
         }
@@ -239,18 +250,20 @@ impl PacketService {
             has_spoken: inbound.has_spoken,
             heard: inbound.heard,
         };
-        self.inbound.open.iter().map(held).collect()
+        self.inbound.iter().map(held).collect()
     }
 
     fn evict(&mut self, now: Instant, token: usize) {
-        if let Some(inbound) = self.inbound.open.get(&token) {
-            self.inbound.closed.count(now, *inbound.connection.remote.ip(), CloseReason::Surplus);
+        if let Some(inbound) = self.inbound.get_mut(token) {
+            let ip = *inbound.connection.remote.ip();
+            self.inbound.closed.count(now, ip, CloseReason::Surplus);
             self.close_inbound(token, &Closed::Evicted);
         }
     }
 
     /// Closes connections whose packet does not arrive in time, and reports closed connections to the
     /// operator [HARD-102].
+    #[cold]
     pub(super) fn close_silent(&mut self, now: Instant) {
         let timeout = self.settings.send_timeout;
         let is_late = |inbound: &Inbound| inbound.deadline(timeout).is_some_and(|deadline| deadline <= now);
@@ -261,10 +274,10 @@ impl PacketService {
         self.inbound.closed.report(now);
     }
 
+    #[cold]
     pub(super) fn close_inbound(&mut self, token: usize, reason: &Closed) {
-        let Some(mut inbound) = self.inbound.open.remove(&token) else {
-            return;
-        };
+        let Some(place) = self.inbound.find(token) else { return };
+        let (_, mut inbound) = self.inbound.open.remove(place);
         let remote = inbound.connection.remote;
         self.inbound.addresses.remove(&remote);
         self.ended.push(inbound.connection.id);

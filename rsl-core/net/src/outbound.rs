@@ -36,42 +36,63 @@ pub(super) struct Outbound {
     tls_pause: Duration,
 }
 
-/// All outbound connections, by the address of the peer.
+/// All outbound connections.
 #[derive(Debug, Default)]
 pub(super) struct Outbounds {
-    all: BTreeMap<SocketAddrV4, Outbound>,
+    /// The connections, sorted by the address of the peer. Every turn scans them, which is cheapest in a
+    /// vector.
+    all: Vec<(SocketAddrV4, Outbound)>,
     /// The addresses of the connections that have a socket, by token.
     tokens: BTreeMap<usize, SocketAddrV4>,
+    /// A buffer for the packets that one write has completed.
+    done: Vec<Packet>,
     /// The members whose connection has closed since the last call of `take_reset`.
-    reset: BTreeSet<MemberId>,
+    pub(super) reset: BTreeSet<MemberId>,
 }
 
 impl Outbounds {
+    /// The index of `address` in `all`, or as an error the index at which it would be inserted.
+    fn find(&self, address: SocketAddrV4) -> Result<usize, usize> {
+        let key = |address: SocketAddrV4| u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
+        self.all.binary_search_by_key(&key(address), |(known, _)| key(*known))
+    }
+
     pub(super) fn get(&self, address: SocketAddrV4) -> Option<&Outbound> {
-        self.all.get(&address)
+        self.find(address).ok().map(|place| &self.all[place].1)
+    }
+
+    fn get_mut(&mut self, address: SocketAddrV4) -> Option<&mut Outbound> {
+        self.find(address).ok().map(|place| &mut self.all[place].1)
     }
 
     pub(super) fn with_token(&mut self, token: usize) -> Option<&mut Outbound> {
-        self.all.get_mut(self.tokens.get(&token)?)
+        self.get_mut(*self.tokens.get(&token)?)
     }
 
     /// The send queue for an address. If packets are queued, the next write opens a connection to that
     /// address.
     pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
-        &mut self.all.entry(address).or_default().queue
+        let place = self.find(address).unwrap_or_else(|place| self.add(place, address));
+        &mut self.all[place].1.queue
+    }
+
+    #[cold]
+    fn add(&mut self, place: usize, address: SocketAddrV4) -> usize {
+        self.all.insert(place, (address, Outbound::default()));
+        place
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&SocketAddrV4, &Outbound)> {
-        self.all.iter()
+        self.all.iter().map(|(address, outbound)| (address, outbound))
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SocketAddrV4, &mut Outbound)> {
-        self.all.iter_mut()
+        self.all.iter_mut().map(|(address, outbound)| (&*address, outbound))
     }
 
     /// The addresses of the connections that meet a condition.
     pub(super) fn addresses(&self, meets: impl Fn(SocketAddrV4, &Outbound) -> bool) -> Vec<SocketAddrV4> {
-        self.all.iter().filter(|(address, out)| meets(**address, out)).map(|(address, _)| *address).collect()
+        self.iter().filter(|(address, out)| meets(**address, out)).map(|(address, _)| *address).collect()
     }
 }
 
@@ -91,12 +112,9 @@ impl PacketService {
     }
 
     pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        let has_news = |_, out: &Outbound| {
-            out.connection.as_ref().is_some_and(|open| open.connecting || open.is_readable())
-        };
         let mut connected = Vec::new();
-        for address in self.outbound.addresses(has_news) {
-            let Some(outbound) = self.outbound.all.get_mut(&address) else { continue };
+        let mut broken = Vec::new();
+        for (&address, outbound) in self.outbound.iter_mut() {
             let Some(connection) = &mut outbound.connection else { continue };
             if connection.connecting {
                 if !connection.readable && !connection.writable {
@@ -114,7 +132,7 @@ impl PacketService {
                         continue;
                     }
                     Err(error) => {
-                        self.outbound_broke(now, address, &error, events);
+                        broken.push((address, error));
                         continue;
                     }
                 }
@@ -134,9 +152,12 @@ impl PacketService {
                         }
                         self.agenda.unfinished |= connection.is_readable();
                     }
-                    Err(error) => self.outbound_broke(now, address, &error, events),
+                    Err(error) => broken.push((address, error)),
                 }
             }
+        }
+        for (address, error) in broken {
+            self.outbound_broke(now, address, &error, events);
         }
         for address in connected {
             self.greet(now, address);
@@ -146,9 +167,9 @@ impl PacketService {
     /// Queues the `Greeting` as the first packet of a new connection, because the peer checks that message
     /// before it accepts others. It is tracked like any other request, so a successful send marks the peer as
     /// connected.
+    #[cold]
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
-        let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
-        else {
+        let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.get_mut(address)) else {
             return;
         };
         let place = self.peers.with_address(address).next();
@@ -191,7 +212,7 @@ impl PacketService {
             listed.is_some() && outbound.connection.as_ref().is_some_and(|open| open.local_ip() != listed)
         };
         let unlisted: Vec<SocketAddrV4> =
-            self.outbound.all.iter().filter(is_unlisted).map(|(remote, _)| *remote).collect();
+            self.outbound.iter().filter(is_unlisted).map(|(remote, _)| *remote).collect();
         for remote in unlisted {
             let reason =
                 std::io::Error::other("it does not come from the address of this replica's host name");
@@ -202,6 +223,7 @@ impl PacketService {
     /// Handles a closed outbound connection. Its queued packets are dropped to avoid duplicates, because the
     /// replica retries unanswered messages anyway. The legacy library keeps such packets for the next
     /// connection [WIRE-25].
+    #[cold]
     pub(super) fn outbound_broke(
         &mut self,
         now: Instant,
@@ -212,9 +234,8 @@ impl PacketService {
         if let Closed::Tls(error) = reason {
             self.security.report(now, address, error);
         }
-        let Some(outbound) = self.outbound.all.get_mut(&address) else {
-            return;
-        };
+        let Ok(place) = self.outbound.find(address) else { return };
+        let outbound = &mut self.outbound.all[place].1;
         let mut is_call = false;
         // `connection` is `None` if the attempt to connect failed before a socket was created.
         if let Some(connection) = outbound.connection.take() {
@@ -281,20 +302,20 @@ impl PacketService {
         if self.outbound.get(address).is_some_and(is_idle)
             && self.peers.with_address(address).next().is_none()
         {
-            self.outbound.all.remove(&address);
+            self.outbound.all.retain(|(known, _)| *known != address);
             self.reception.forget(address);
         }
     }
 
     /// Handles the send timeouts [WIRE-23] [WIRE-24].
+    #[cold]
     pub(super) fn expire(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         for (_, inbound) in self.inbound.iter_mut() {
             self.stats.packets_timed_out += inbound.queue.expire(now) as u64;
         }
         let is_due = |_, out: &Outbound| out.queue.deadline().is_some_and(|deadline| deadline <= now);
         for address in self.outbound.addresses(is_due) {
-            let packets =
-                self.outbound.all.get_mut(&address).map(|out| out.queue.clear()).unwrap_or_default();
+            let packets = self.outbound.get_mut(address).map(|out| out.queue.clear()).unwrap_or_default();
             for packet in packets {
                 let peer = self.peers.owner(packet.owner);
                 let late = packet.deadline <= now;
@@ -316,16 +337,19 @@ impl PacketService {
 
     /// Writes all queues and opens the connections that are needed.
     pub(super) fn write(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        let mut done = Vec::new();
-        let has_work = |address, out: &Outbound| {
-            !out.queue.is_empty()
+        let mut done = std::mem::take(&mut self.outbound.done);
+        let mut broken = Vec::new();
+        for place in 0..self.outbound.all.len() {
+            let (address, ref out) = self.outbound.all[place];
+            let has_work = !out.queue.is_empty()
                 || self.dial_at(address, out).is_some_and(|at| at <= now)
-                || out.connection.as_ref().is_some_and(Connection::has_unsent)
-        };
-        for address in self.outbound.addresses(has_work) {
-            if let Err(error) = self.write_outbound(now, address, &mut done) {
-                self.outbound_broke(now, address, &error, events);
+                || out.connection.as_ref().is_some_and(Connection::has_unsent);
+            if has_work && let Err(error) = self.write_outbound(now, place, &mut done) {
+                broken.push((address, error));
             }
+        }
+        for (address, error) in broken {
+            self.outbound_broke(now, address, &error, events);
         }
         self.stats.packets_sent += done.len() as u64;
         for packet in &done {
@@ -350,21 +374,16 @@ impl PacketService {
             }
         }
         self.stats.packets_sent += done.len() as u64;
+        done.clear();
+        self.outbound.done = done;
         for (token, error) in closed {
             self.close_inbound(token, &error);
         }
         self.written();
     }
 
-    fn write_outbound(
-        &mut self,
-        now: Instant,
-        address: SocketAddrV4,
-        done: &mut Vec<Packet>,
-    ) -> Result<(), Closed> {
-        let Some(outbound) = self.outbound.all.get_mut(&address) else {
-            return Ok(());
-        };
+    fn write_outbound(&mut self, now: Instant, place: usize, done: &mut Vec<Packet>) -> Result<(), Closed> {
+        let (address, ref mut outbound) = self.outbound.all[place];
         match &mut outbound.connection {
             Some(connection) if connection.connecting => Ok(()),
             Some(connection) => {
@@ -381,9 +400,10 @@ impl PacketService {
         }
     }
 
+    #[cold]
     fn dial(&mut self, now: Instant, address: SocketAddrV4) -> Result<(), Closed> {
         let token = self.poller.new_token();
-        let Some(outbound) = self.outbound.all.get_mut(&address) else {
+        let Some(outbound) = self.outbound.get_mut(address) else {
             return Ok(());
         };
         outbound.last_attempt = now;

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Deref;
 
 use super::peer::{Peer, PeerKey};
-use crate::types::{MemberId, Node};
+use crate::types::{MemberId, MemberMap, Node};
 
 /// The peers in the order of the configuration. The lookup tables hold indexes into `list`.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(super) struct Peers {
     list: Vec<Peer>,
     /// Additional address information for each peer, in the same order as `list`.
     hosts: Vec<Host>,
-    by_member: BTreeMap<MemberId, usize>,
+    by_member: MemberMap<usize>,
     by_key: BTreeMap<PeerKey, usize>,
     by_address: BTreeSet<(Ipv4Addr, u16, usize)>,
     last_key: u64,
@@ -54,7 +54,7 @@ impl Peers {
             // Update the node even for a known peer. A non-voting member has a marker in its host name, which
             // a promotion removes.
             peer.node = node.clone();
-            self.by_member.entry(peer.node.id).or_insert(place);
+            self.by_member.get_or_insert(peer.node.id, place);
             self.by_key.insert(peer.key, place);
             self.by_address.insert((peer.ip(), peer.port(), place));
             self.list.push(peer);

@@ -11,6 +11,8 @@ use crate::threads::event_loop::Place;
 /// The number of poll tokens per connection. The even token is for its socket, and the next one is for its
 /// lane (a faster path, such as RDMA). The first two tokens are reserved for the waker and the listener.
 pub(crate) const TOKENS: usize = 2;
+/// The token of the waker, if the server has a poll of its own.
+pub(crate) const WAKER: Token = Token(0);
 
 /// How long the thread busy-polls for an expected message before it sleeps. Waking a sleeping processor can
 /// take about as long.
@@ -72,7 +74,7 @@ impl Poller {
             None => {
                 let poll = Poll::new()?;
                 let registry = poll.registry().try_clone()?;
-                let waker = mio::Waker::new(poll.registry(), Token(0))?;
+                let waker = mio::Waker::new(poll.registry(), WAKER)?;
                 (Some(poll), registry, Wakes::Poll(Arc::new(waker)))
             }
         };

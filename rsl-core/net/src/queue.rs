@@ -182,7 +182,9 @@ impl SendQueue {
             self.has_advanced |= first.reached > 0;
             self.written -= length;
             self.bytes -= length as u64;
-            done.extend(self.packets.pop_front());
+            if let Some(packet) = self.packets.pop_front() {
+                done.push(packet);
+            }
         }
         assert_eq!(self.written, 0, "no more bytes are written than there were");
     }

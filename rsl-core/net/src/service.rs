@@ -305,14 +305,23 @@ impl PacketService {
         std::mem::take(&mut self.reported_ends)
     }
 
+    /// Whether [`take_moving`](Self::take_moving), [`take_ended`](Self::take_ended) or
+    /// [`take_reset`](Self::take_reset) would return anything.
+    #[must_use]
+    pub fn has_connection_news(&self) -> bool {
+        !self.reception.moving.is_empty() || !self.reported_ends.is_empty() || !self.outbound.reset.is_empty()
+    }
+
     fn serve_connections(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.read_outbound(now, events);
         self.read_inbound(now, events);
         self.exchange_lanes(now);
         self.bound_memory();
         self.accept(now);
-        self.close_silent(now);
-        self.expire(now, events);
+        if self.deadline().is_some_and(|deadline| deadline <= now) {
+            self.close_silent(now);
+            self.expire(now, events);
+        }
         self.write(now, events);
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Token;
 use mio::event::Event;
 
-use super::poller::TOKENS;
+use super::poller::{TOKENS, WAKER};
 use super::service::PacketService;
 use crate::types::Instant;
 
@@ -70,7 +70,11 @@ impl PacketService {
     /// Recomputes the earliest deadline. It is called after all queues have been written.
     pub(super) fn written(&mut self) {
         let mut deadline = self.listener.deadline();
-        let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();
+        let mut note = |at: Option<Instant>| {
+            if let Some(at) = at {
+                deadline = Some(deadline.map_or(at, |first| first.min(at)));
+            }
+        };
         for (address, outbound) in self.outbound.iter() {
             note(outbound.queue.deadline());
             note(self.dial_at(*address, outbound));
@@ -102,8 +106,11 @@ impl PacketService {
 
     /// Notes that a socket is ready. The next [`turn`](Self::turn) handles it.
     pub fn ready(&mut self, event: &Event) {
-        self.agenda.has_news = true;
         let token = event.token();
+        if token == WAKER {
+            return;
+        }
+        self.agenda.has_news = true;
         if token == self.poller.listener_token() {
             return self.listener.ready();
         }
