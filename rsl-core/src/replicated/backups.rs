@@ -37,8 +37,8 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state
     /// or to load it again.
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
-        let Reply::Checkpoint(decree, term) = self.submit(Kind::Checkpoint.bare(None), cookie_of)?.await?
-        else {
+        let call = self.submit(Kind::Checkpoint.bare(None), cookie_of)?;
+        let Reply::Checkpoint(decree, term) = call.await.map_err(|error| *error)? else {
             unreachable!("only commands have an answer")
         };
         // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -121,7 +122,7 @@ pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
 }
 
 pub(super) fn answer_of<T>(outcome: Outcome<T>) -> Result<T, WriteError> {
-    match outcome? {
+    match outcome.map_err(|error| *error)? {
         Reply::Answer(answer) => Ok(answer),
         Reply::Checkpoint(..) => unreachable!("a command has an answer"),
     }
@@ -356,7 +357,7 @@ impl<A: Replicable> Replicated<A> {
                 }
                 let until = *until.get_or_insert_with(|| self.0.reads.deadline());
                 if let Some(queued) = queued {
-                    ticket = before(until, queued).await.ok_or(ReadError::TimedOut)?.ok();
+                    ticket = Box::pin(before(until, queued)).await.ok_or(ReadError::TimedOut)?.ok();
                 }
             }
         }
@@ -377,7 +378,7 @@ impl<A: Replicable> Replicated<A> {
         if self.has_ended() {
             return Err(ReadError::Stopped);
         }
-        let run = machine.progress.borrow().run;
+        let run = machine.run.load(Ordering::SeqCst);
         let leased = replica.is_current().then_some(run);
         let run = leased.or_else(|| machine.freshness.run_within(max_age)).ok_or(ReadError::Stale)?;
         // Loading may keep the state locked for a long time, so check before taking the lock.
@@ -405,7 +406,7 @@ impl<A: Replicable> Replicated<A> {
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
-            let run = machine.progress.borrow().run;
+            let run = machine.run.load(Ordering::SeqCst);
             if self.0.replica.is_current() {
                 // Yield now and then. Otherwise a caller that reads in a loop would starve other tasks.
                 tokio::task::coop::consume_budget().await;
@@ -417,17 +418,18 @@ impl<A: Replicable> Replicated<A> {
                 Err(Refused::ShuttingDown) => {}
                 Err(_) => return Err(ReadError::TimedOut),
             }
-            // The replica is restarting in place or has stopped. Wait to find out which.
-            let mut progress = machine.progress.subscribe();
-            let next = progress.wait_for(|progress| progress.has_ended || progress.run != run);
-            if before(until, next)
-                .await
-                .ok_or(ReadError::TimedOut)?
-                .map_err(|_| ReadError::Stopped)?
-                .has_ended
-            {
-                return Err(ReadError::Stopped);
-            }
+            // Rare waits are boxed, so that they do not enlarge the future of every read.
+            Box::pin(self.await_restart(run, until)).await?;
+        }
+    }
+
+    /// Waits until the replica, which is ending its `run`, has restarted in place. Fails if it has stopped.
+    async fn await_restart(&self, run: u64, until: Instant) -> Result<(), ReadError> {
+        let mut progress = self.progress();
+        let next = progress.wait_for(|progress| progress.has_ended || progress.run != run);
+        match before(until, next).await.ok_or(ReadError::TimedOut)? {
+            Ok(progress) if !progress.has_ended => Ok(()),
+            _ => Err(ReadError::Stopped),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
@@ -35,7 +35,8 @@ pub(super) enum Reply<T> {
     Checkpoint(Decree, Term),
 }
 
-pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
+/// The error is large and rare. In a box, it does not enlarge the entry of every pending call.
+pub(super) type Outcome<T> = Result<Reply<T>, Box<WriteError>>;
 
 /// Pairs of a call number and the outcome of that call.
 type Answers<T> = Vec<(usize, Outcome<T>)>;
@@ -61,6 +62,8 @@ pub(super) struct Machine<A: Replicable> {
     /// the execution thread completes them.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
+    /// A copy of [`Progress::run`], which every read needs, and gets here without a lock.
+    pub(super) run: AtomicU64,
     pub(super) watchers: Watchers,
     /// Notifies watchers whenever this member's view of who is the leader may have changed.
     pub(super) leader: watch::Sender<()>,
@@ -92,6 +95,7 @@ impl<A: Replicable> Machine<A> {
             replica: OnceLock::new(),
             ends_calls: None,
             calls: Arc::default(),
+            run: AtomicU64::new(0),
             watchers: Watchers::default(),
             leader: watch::Sender::default(),
             progress: watch::Sender::default(),
@@ -183,7 +187,7 @@ impl<A: Replicable> Machine<A> {
             Failure::Refused => WriteError::Busy,
             Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
-        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
+        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error.into()))));
     }
 
     fn notify_status(&self, is_primary: bool) {
@@ -249,17 +253,21 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
         let machine = self.machine;
         let outcome = match done {
             Done::Applied(answer) | Done::Repeated(Ok(answer)) => Ok(Reply::Answer(answer.0)),
-            Done::Repeated(Err(why)) => Err(WriteError::unanswered(why)),
+            Done::Repeated(Err(why)) => Err(WriteError::unanswered(why).into()),
             Done::Checkpoint => {
                 if let Some(replica) = machine.replica.get() {
                     replica.want_checkpoint(self.decree);
                 }
                 Ok(Reply::Checkpoint(self.decree, machine.core.term()))
             }
-            Done::Skipped => Err(WriteError::Invalid(io::Error::other("an operator has had it skipped"))),
-            Done::Alarm => Err(WriteError::Stopped),
+            Done::Skipped => {
+                Err(WriteError::Invalid(io::Error::other("an operator has had it skipped")).into())
+            }
+            Done::Alarm => Err(WriteError::Stopped.into()),
         };
-        self.held.extend(machine.end_request((self.cookies)()).map(|call| (call, outcome)));
+        if let Some(call) = machine.end_request((self.cookies)()) {
+            self.held.push((call, outcome));
+        }
     }
 
     fn release(&mut self) {
@@ -343,6 +351,7 @@ impl<A: Replicable> node::Host for Machine<A> {
         let applied = applied.max(self.core.state().decree());
         self.change_progress(|progress| {
             progress.run = run;
+            self.run.store(run, Ordering::SeqCst);
             progress.applied = applied;
         });
         self.leader_may_differ();
@@ -417,13 +426,17 @@ impl<A: Replicable> ReplicaHost for Machine<A> {
         self.leader.send_replace(());
     }
 
+    fn is_watched(&self) -> bool {
+        self.progress.receiver_count() > 0 || self.watchers.exist()
+    }
+
     fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
         self.abort_request(why, cookie);
         true
     }
 
     fn shut_down(&self) {
-        self.calls.end_all(|| Err(WriteError::Unknown(None)));
+        self.calls.end_all(|| Err(WriteError::Unknown(None).into()));
         self.numbered_slots.close();
         self.freshness.end();
         if let Some(alarm) = &self.alarm {

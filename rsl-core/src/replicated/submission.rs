@@ -53,17 +53,23 @@ impl<A: Replicable> Replicated<A> {
 
     /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
     /// deadline `until`. Without a deadline, the call waits only while this member is the leader.
-    pub(super) async fn request(
+    pub(super) fn request(
         &self,
         kind: Kind,
         command: &A::Command,
         until: Option<Instant>,
-    ) -> Result<Bytes, WriteError> {
-        match self.try_request(kind, command)? {
-            Ok(request) => Ok(request),
-            // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes
-            // processor cache.
-            Err(_) => Box::pin(self.await_request(kind, command, until)).await,
+    ) -> impl Future<Output = Result<Bytes, WriteError>> {
+        // Only the rare wait keeps the arguments, and it is boxed. Otherwise they would enlarge the future of
+        // every call, which wastes processor cache.
+        let first = self.try_request(kind, command).map_err(Box::new);
+        let first =
+            first.map(|request| request.map_err(|_| Box::pin(self.await_request(kind, command, until))));
+        async move {
+            let wait = match first.map_err(|error| *error)? {
+                Ok(request) => return Ok(request),
+                Err(wait) => wait,
+            };
+            wait.await
         }
     }
 

@@ -51,10 +51,14 @@ impl Watchers {
         receiver
     }
 
+    pub(super) fn exist(&self) -> bool {
+        self.shared.is_watched.load(Ordering::SeqCst)
+    }
+
     /// Wakes the thread that forwards the member's progress to the watchers, because the progress has
     /// changed.
     pub(super) fn wake(&self) {
-        if self.shared.is_watched.load(Ordering::SeqCst) {
+        if self.exist() {
             for thread in self.thread.get().into_iter().flatten() {
                 thread.unpark();
             }

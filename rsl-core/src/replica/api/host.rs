@@ -24,6 +24,12 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
     /// loop's thread, and must not block.
     fn leader_may_differ(&self) {}
 
+    /// Whether the service may be waiting for the next decree to be applied. With callbacks the library
+    /// cannot know that it is not.
+    fn is_watched(&self) -> bool {
+        true
+    }
+
     /// Aborts a forwarded request on the loop's thread, so that the request can time out even while a
     /// checkpoint is being saved or loaded. This method must not block. If it returns `false`,
     /// [`Notification::Abort`] is delivered later, in the usual order.

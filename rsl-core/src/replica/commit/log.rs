@@ -37,8 +37,6 @@ pub(crate) const LAST_WRITE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 struct Write {
     batches: Appended,
-    /// The length of each log entry in this write.
-    votes: Vec<u64>,
     len: u64,
     started: Instant,
 }
@@ -87,9 +85,13 @@ struct State {
 #[derive(Debug)]
 struct Writer {
     files: LogWriter,
+    /// A buffer for the batches of one write. It is empty between writes.
+    batches: Vec<Batch>,
     /// The result of appending batches to the log. It is kept here while the `Device` makes those batches
     /// durable.
     appended: Option<Result<Write, LogWriteError>>,
+    /// The length of each log entry in the current write.
+    votes: Vec<u64>,
     is_closed: bool,
     space: SpaceCheck,
 }
@@ -119,8 +121,14 @@ impl Log {
         let state = Mutex::default();
         let duty = Signal::default();
         let written = Condvar::new();
-        let writer =
-            Mutex::new(Writer { files: log, appended: None, is_closed: false, space: SpaceCheck::default() });
+        let writer = Mutex::new(Writer {
+            files: log,
+            batches: Vec::new(),
+            appended: None,
+            votes: Vec::new(),
+            is_closed: false,
+            space: SpaceCheck::default(),
+        });
         let log = Arc::new(Log {
             state,
             duty,
@@ -253,27 +261,33 @@ impl Log {
     /// Appends the waiting batches, and calls `flush` to write them. The `Device` calls this, and must call
     /// [`tell`](Self::tell) afterwards.
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
-        let mut state = self.state.lock();
-        if state.writing.is_none() {
-            self.begin(&mut state, self.shared.clock.now());
-        }
-        let batches = std::mem::take(&mut state.queue);
-        drop(state);
         let writer = &mut *self.writer.lock();
+        let mut state = self.state.lock();
+        let begun = state.writing.unwrap_or_else(|| self.shared.clock.now());
+        if state.writing.is_none() {
+            self.begin(&mut state, begun);
+        }
+        let batches = &mut writer.batches;
+        std::mem::swap(&mut state.queue, batches);
+        drop(state);
         let len = batches.iter().map(Batch::bytes).sum();
         let span = self.shared.span.enter();
-        if let Some(event) = writer.space.before_append(&self.files, self.shared.clock.now(), len) {
+        if let Some(event) = writer.space.before_append(&self.files, begun, len) {
             self.shared.mailbox.event(event);
         }
         drop(span);
-        let records = batches.iter().flat_map(|batch| &batch.records).map(|(record, _)| record);
-        let votes =
-            records.filter(|record| matches!(record, Record::Vote(_))).map(Record::padded_len).collect();
+        writer.votes.clear();
+        for (record, _) in batches.iter().flat_map(|batch| &batch.records) {
+            if matches!(record, Record::Vote(_)) {
+                writer.votes.push(record.padded_len());
+            }
+        }
         let started = self.shared.clock.now();
-        writer.appended = Some(Appended::new(&self.files, &mut writer.files, batches).and_then(|batches| {
-            batches.through().map_or(Ok(()), |_| flush(&mut writer.files))?;
-            Ok(Write { batches, votes, len, started })
-        }));
+        writer.appended =
+            Some(Appended::new(&self.files, &mut writer.files, batches.drain(..)).and_then(|batches| {
+                batches.through().map_or(Ok(()), |_| flush(&mut writer.files))?;
+                Ok(Write { batches, len, started })
+            }));
     }
 
     /// Reports the result of a write. The device calls this when the appended records are durable, or the
@@ -314,7 +328,7 @@ impl Log {
     fn finish(&self, write: Write) -> Written {
         let took = self.shared.clock.now().since(write.started);
         if write.batches.through().is_some() {
-            self.shared.counters.log_written(write.votes.into_iter(), took);
+            self.shared.counters.log_written(self.writer.lock().votes.iter().copied(), took);
         }
         self.shared.progress.remove_unwritten(write.len);
         write.batches.finish(&self.files, took)

@@ -1,9 +1,10 @@
 //! Performs the actions of the node.
 
+use std::mem;
 use std::sync::Arc;
 
 use super::{Driver, Turned};
-use crate::engine::{Destination, Engine, Question, Role};
+use crate::engine::{Apply, Destination, Engine, Question, Role};
 use crate::node::files::check_directory;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
@@ -15,60 +16,59 @@ impl Driver {
     /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for
     /// the caller to perform.
     pub(super) fn perform(&mut self, now: Instant) -> Turned {
-        let mut actions = std::mem::take(&mut self.actions);
+        let mut actions = mem::take(&mut self.actions);
         let mut turned = Turned::default();
-        for action in actions.drain(..) {
+        // Actions are large, so they stay in their list.
+        for action in &mut actions {
             self.perform_one(now, action, &mut turned);
             if turned.stop.is_some() {
                 break;
             }
         }
+        actions.clear();
         self.actions = actions;
         turned
     }
 
-    fn perform_one(&mut self, now: Instant, action: Action, turned: &mut Turned) {
-        match action {
+    fn perform_one(&mut self, now: Instant, action: &mut Action, turned: &mut Turned) {
+        match *action {
             Action::CheckDirectory => self.check_directory(),
             Action::StoreIdentity => self.store_identity(),
-            Action::Announce(both) => {
+            Action::Announce(ref both) => {
                 self.announcement = Some(both.0);
                 if let Err(error) = self.net.announce(both.0, &both.1) {
                     tracing::error!(%error, "cannot encode the announcement of this replica: its peers do not learn its identity");
                 }
             }
-            Action::Peers(configuration) => {
+            Action::Peers(ref configuration) => {
                 self.shared.resolved.lock().clear();
-                let inherited = self.members.inherited(&configuration).into_iter();
+                let inherited = self.members.inherited(configuration).into_iter();
                 for node in inherited {
                     self.shared.mailbox.post(LoopMessage::Resolved(node));
                 }
-                self.members.enter(configuration, &mut self.net, self.shared.config.legacy_main_thread);
+                self.members.enter(
+                    configuration.clone(),
+                    &mut self.net,
+                    self.shared.config.legacy_main_thread,
+                );
             }
-            Action::Send(to, message) => self.send(now, to, &message),
+            Action::Send(to, ref message) => self.send(now, to, message),
             Action::Disconnect(connection) => self.net.disconnect(connection),
             Action::Redial(member) => self.net.redial(now, member, &mut self.events),
             Action::Flush => self.net.flush(now, &mut self.events),
-            Action::Apply(work) if self.applies_here && !self.has_ended => {
-                let last = self.shared.order.lock().submit(&self.shared, now, work);
-                self.has_unapplied = true;
-                self.notify(last);
-            }
-            Action::Apply(work) => {
-                self.notify(self.shared.execution.change(|order, state| order.submit(state, now, work)))
-            }
-            Action::GiveBack(mut writes) => {
+            Action::Apply(ref mut work) => self.apply(now, mem::take(work)),
+            Action::GiveBack(ref mut writes) => {
                 writes.retain(|(write, fate)| {
                     !self.machine.abort_at_once((*fate).into(), Cookie(write.token.0))
                 });
-                self.notify(self.shared.execution.change(|order, _| order.give_back(writes)));
+                self.notify(self.shared.execution.change(|order, _| order.give_back(mem::take(writes))));
             }
-            Action::Ask(question, ask) => {
-                let from = match &ask {
+            Action::Ask(question, ref ask) => {
+                let from = match ask {
                     Question::AcceptMessage { from, .. } => self.members.node(*from),
                     Question::CanBecomePrimary => None,
                 };
-                self.callback_task(CallbackTask::Ask { question, ask, from });
+                self.callback_task(CallbackTask::Ask { question, ask: ask.clone(), from });
             }
             Action::Resolve if self.shared.config.legacy_main_thread => {
                 self.callback_task(CallbackTask::Resolve)
@@ -79,22 +79,45 @@ impl Driver {
                 self.shared.reads.found(last, decree);
                 self.net.expect_message();
             }
-            Action::BootstrapEnded(token, result) => self.callers.end_bootstrap(&token, result),
-            Action::Fetch(fetch, from, request, kind) => {
+            Action::BootstrapEnded(ref token, result) => self.callers.end_bootstrap(token, result),
+            Action::Fetch(fetch, from, ref request, kind) => {
                 let source = (from, self.net.member_at(from), self.net.lanes_to(from));
-                self.transfers.start(fetch, source, *request, kind);
+                self.transfers.start(fetch, source, Message::clone(request), kind);
             }
             Action::CancelFetch(fetch) => self.transfers.cancel(fetch),
             Action::CleanUp => self.transfers.clean_up(),
             Action::Scrub => self.transfers.scrub(),
-            Action::Write { batch, is_urgent } => {
+            Action::Write { ref mut batch, is_urgent } => {
                 assert!(turned.batch.is_none(), "a turn has one batch");
-                turned.batch = Some(batch);
+                turned.batch = Some(mem::take(batch));
                 turned.is_urgent = is_urgent;
             }
-            Action::Observe(observation) => self.observe(&observation),
-            Action::Stop(reason) => turned.stop = Some(reason),
+            Action::Observe(ref observation) => self.observe(observation),
+            Action::Stop(ref reason) => turned.stop = Some(reason.clone()),
         }
+    }
+
+    /// Queues work for the application, and arranges for a thread to do it.
+    fn apply(&mut self, now: Instant, work: Vec<Apply>) {
+        let is_awaited = self.is_awaited(&work);
+        let last = self.shared.order.lock().submit(&self.shared, now, work);
+        if self.applies_here && !self.has_ended {
+            self.has_unapplied = true;
+        } else if self.wake_ups.is_due_for_work(now, is_awaited) {
+            self.shared.execution.changed.notify_one();
+        }
+        self.notify(last);
+    }
+
+    /// False if `work` consists of decrees for which no caller at this member waits.
+    fn is_awaited(&self, work: &[Apply]) -> bool {
+        let has_no_caller =
+            |apply: &Apply| matches!(apply, Apply::Execute { tokens, change: None, .. } if tokens.is_empty());
+        self.node.role() != Role::Secondary
+            || self.has_ended
+            || work.is_empty()
+            || !work.iter().all(has_no_caller)
+            || self.machine.is_watched()
     }
 
     fn observe(&self, observation: &Observation) {
@@ -142,6 +165,7 @@ impl Driver {
     }
 
     /// Writes the identity file on a separate thread, because the loop never waits for the disk.
+    #[cold]
     fn store_identity(&self) {
         let files = Arc::clone(&self.files);
         let shared = Arc::clone(&self.shared);
@@ -151,6 +175,7 @@ impl Driver {
         }
     }
 
+    #[cold]
     fn check_directory(&self) {
         let files = Arc::clone(&self.files);
         let shared = Arc::clone(&self.shared);

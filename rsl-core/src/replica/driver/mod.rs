@@ -7,6 +7,7 @@ mod health;
 mod hosted_loop;
 mod loop_threads;
 mod sockets;
+mod wake_ups;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use self::callers::Callers;
 pub(crate) use self::loop_threads::LoopThreads;
 use self::sockets::Sockets;
+use self::wake_ups::WakeUps;
 use crate::engine::{Command, Event, PeerLink, Status, StopReason};
 use crate::net::{NetEvent, PacketService};
 use crate::node::{Action, AnyNode, Batch, NodeEvent};
@@ -29,6 +31,8 @@ use crate::wire::Announcement;
 
 /// The longest sleep of the loop while it is paused.
 const PAUSED: Duration = Duration::from_millis(10);
+/// The number of messages for which the mailbox keeps memory after a burst.
+const KEPT_MAIL: usize = 16;
 
 /// The state of the loop that drives a node.
 pub(crate) struct Driver {
@@ -47,6 +51,9 @@ pub(crate) struct Driver {
     /// The actions that the node has requested, and the network events for the node's next iteration.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
+    /// A buffer for the messages from other threads.
+    mail: Vec<LoopMessage>,
+    wake_ups: WakeUps,
     /// `applies_here` is set if the loop's thread executes decrees. `has_unapplied` is set if decrees are
     /// queued and no thread has been woken to execute them.
     applies_here: bool,
@@ -110,6 +117,8 @@ impl Driver {
             announcement: None,
             actions,
             events: Vec::new(),
+            mail: Vec::new(),
+            wake_ups: WakeUps::default(),
             applies_here: false,
             has_unapplied: false,
             paused: false,
@@ -162,7 +171,26 @@ impl Driver {
 
     /// Runs one iteration of the loop, which handles all pending events.
     fn turn(&mut self) -> Turned {
-        if let Some(reason) = self.shared.mailbox.take().into_iter().find_map(|message| self.read(message)) {
+        let turned = self.run_node();
+        let writes = turned.batch.as_ref().is_some_and(|batch| batch.through.is_some());
+        if self.wake_ups.is_due_after_turn(writes && !self.shared.reads.are_waiting()) {
+            self.shared.execution.changed.notify_one();
+        }
+        turned
+    }
+
+    /// Handles the messages from other threads. Returns the reason if one of them stops the replica.
+    fn read_mail(&mut self) -> Option<StopReason> {
+        let mut mail = std::mem::take(&mut self.mail);
+        self.shared.mailbox.take_into(&mut mail);
+        let stop = mail.drain(..).find_map(|message| self.read(message));
+        mail.shrink_to(KEPT_MAIL);
+        self.mail = mail;
+        stop
+    }
+
+    fn run_node(&mut self) -> Turned {
+        if let Some(reason) = self.read_mail() {
             return Turned::stop(reason);
         }
         if self.paused {
@@ -185,7 +213,7 @@ impl Driver {
         }
         // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it
         // answers a query in the same loop iteration or never [WIRE-34].
-        if !self.node.holds_messages() {
+        if !self.callers.learn_queries.is_empty() && !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
         turned
@@ -196,6 +224,9 @@ impl Driver {
     fn give(&mut self, event: NodeEvent) -> Option<StopReason> {
         let now = self.shared.clock.now();
         self.node.handle(now, event, &mut self.actions);
+        if self.actions.is_empty() {
+            return None;
+        }
         let turned = self.perform(now);
         assert!(turned.batch.is_none(), "only a turn writes");
         turned.stop
@@ -289,6 +320,7 @@ impl Driver {
     }
 
     /// Collects the metrics that only the loop knows.
+    #[cold]
     fn reading(&self) -> LoopReading {
         let status = self.node.status();
         let now = self.shared.clock.now();

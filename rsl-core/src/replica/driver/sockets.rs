@@ -18,6 +18,17 @@ pub(super) struct Sockets<'a> {
     pub(super) events: &'a mut Vec<NetEvent>,
 }
 
+impl Sockets<'_> {
+    #[cold]
+    fn add_connection_news(&mut self, arrived: &mut Vec<NodeEvent>) {
+        arrived.extend(
+            self.net.take_moving().into_iter().map(|member| NodeEvent::Engine(Event::Traffic(member))),
+        );
+        arrived.extend(self.net.take_ended().into_iter().map(NodeEvent::ConnectionEnded));
+        arrived.extend(self.net.take_reset().into_iter().map(NodeEvent::Reset));
+    }
+}
+
 impl Environment for Sockets<'_> {
     fn receive(&mut self, arrived: &mut Vec<NodeEvent>) {
         let now = self.now();
@@ -39,11 +50,9 @@ impl Environment for Sockets<'_> {
                 }
             }
         }
-        arrived.extend(
-            self.net.take_moving().into_iter().map(|member| NodeEvent::Engine(Event::Traffic(member))),
-        );
-        arrived.extend(self.net.take_ended().into_iter().map(NodeEvent::ConnectionEnded));
-        arrived.extend(self.net.take_reset().into_iter().map(NodeEvent::Reset));
+        if self.net.has_connection_news() {
+            self.add_connection_news(arrived);
+        }
         self.members.check_addresses(now, self.net);
     }
 

@@ -115,7 +115,10 @@ impl Members {
         if let Some(ip) = self.own_ip {
             net.announce_address(ip);
         }
-        self.address_check.heard(now, &self.configuration, net.take_elsewhere(), &self.resolver);
+        let elsewhere = net.take_elsewhere();
+        if !elsewhere.is_empty() {
+            self.address_check.heard(now, &self.configuration, elsewhere, &self.resolver);
+        }
         self.address_check.check_self(now, &self.configuration, &self.own, net.lacks_inbound_peers());
     }
 }

@@ -200,11 +200,18 @@ impl Mailbox {
         }
     }
 
-    /// Returns all messages since the last call. A message that is posted during the call wakes the loop
-    /// again.
-    pub(crate) fn take(&self) -> Vec<LoopMessage> {
+    /// Moves all messages into the empty list `into`, and keeps that list's memory for the next ones. A
+    /// message that is posted during the call wakes the loop again.
+    pub(crate) fn take_into(&self, into: &mut Vec<LoopMessage>) {
         self.signalled.store(false, Ordering::Release);
-        std::mem::take(&mut self.notes.lock().list)
+        std::mem::swap(&mut self.notes.lock().list, into);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn take(&self) -> Vec<LoopMessage> {
+        let mut messages = Vec::new();
+        self.take_into(&mut messages);
+        messages
     }
 }
 

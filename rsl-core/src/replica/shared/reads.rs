@@ -270,8 +270,8 @@ impl FastReads {
     pub(crate) fn found(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
-        let later = queue.asked.split_off(&(last + 1));
-        for (number, mut read) in std::mem::replace(&mut queue.asked, later) {
+        while let Some(first) = queue.asked.first_entry().filter(|first| *first.key() <= last) {
+            let (number, mut read) = first.remove_entry();
             read.at = decree;
             if let ReadCompletion::Index(asker) = &read.answer {
                 // The asker may have stopped waiting.
@@ -305,6 +305,11 @@ impl FastReads {
         for call in calls {
             call(Ok(()));
         }
+    }
+
+    /// Whether a read waits for the execution of a decree.
+    pub(crate) fn are_waiting(&self) -> bool {
+        self.smallest.load(Ordering::Relaxed) < u64::MAX
     }
 
     fn is_reached(&self, read: &Read) -> bool {

@@ -39,7 +39,7 @@ impl Clock {
 
     /// Converts an instant of the system's clock to this clock.
     pub(crate) fn at(&self, moment: std::time::Instant) -> Instant {
-        Instant(0) + (Self::BEFORE + moment.saturating_duration_since(self.0))
+        Instant(0) + Self::BEFORE + moment.saturating_duration_since(self.0)
     }
 
     /// The time until `at`.
