@@ -195,8 +195,8 @@ fn restore_with(
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
     sync_used(directory, &replay)?;
-    // The replica relies on names from here on that an earlier process may not have
-    // synced [STOR-19] [HARD-50]. A new directory is synced below, with its first log.
+    // An earlier process may have created or renamed these files without syncing the directory. A new
+    // directory is synced below, with its first log [STOR-19] [HARD-50].
     if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
         directory.disk().sync_dir(path).map_err(failed)?;
     }
@@ -435,8 +435,10 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     }
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
-    // Record the data loss in the promise file before the name of the newest log is removed from the progress
-    // file. Without that name, the replica might not detect the loss at its next start.
+    // The order of these three writes lets the next start detect the loss after a crash between any two:
+    // 1. The progress file gets what the damaged records show of how far the log had reached.
+    // 2. The promise file records the loss.
+    // 3. The progress file drops the name of the newest log, which may have been the only sign of the loss.
     let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
     if replay.is_lost() {
         keep(replay.progress)?;

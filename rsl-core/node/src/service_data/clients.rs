@@ -1,5 +1,12 @@
 //! Deduplicates numbered requests by remembering each client's last request.
 //!
+//! The table of clients is limited. Of an evicted (*forgotten*) client, only an upper bound of its request
+//! numbers remains. A request up to that bound may be a duplicate, and is refused.
+//!
+//! Checkpoints of earlier releases lack those bounds, so members can disagree about them. At the first
+//! `Kind::Checked` request in the log, every member therefore moves its bounds to `Clients::earlier` and
+//! begins an empty list. Execution uses only the new list, and a leader checks both before it proposes.
+//!
 //! All releases must agree on which logged requests are executed. So [`Clients::find`], [`Forgotten`] and the
 //! two limits on clients must never change. The rest of this file affects only the replies, and which
 //! requests a leader proposes.
@@ -65,10 +72,12 @@ pub struct Clients {
     clients: BTreeMap<u64, Client>,
     /// The client ids, ordered by how recently each client made a request.
     by_use: BTreeMap<u64, u64>,
+    /// Counts the requests, to give each client its place in `by_use`.
     requests: u64,
     answer_bytes: usize,
     /// No answer bytes are kept for clients whose `used` is below this value.
     answers_from: u64,
+    /// The clients that were evicted since the first `Kind::Checked` request, or all if there was none yet.
     forgotten: Forgotten,
     /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on
     /// this field, because it can differ between members: an earlier release's checkpoint leaves it
@@ -243,6 +252,7 @@ impl Clients {
         }
     }
 
+    /// Records a client's last request, and evicts the oldest client and answers if a limit is exceeded.
     pub(crate) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
         let answer = answer.filter(|answer| answer.len() <= MAX_ANSWER_BYTES).map(Vec::into_boxed_slice);
         self.requests += 1;

@@ -19,14 +19,16 @@ const MAX_LOOP_STALL: Duration = Duration::from_millis(20);
 pub(crate) struct Write {
     batches: Appended,
     begun: Instant,
-    /// What the engine wants in `progress.dat` after the write, and the simulator's own record of the last
-    /// turn in the write.
+    /// What the engine wants in `progress.dat` after the write.
     progress: Option<Progress>,
+    /// The time of the last turn whose records are in the write, and the last decree that the member then
+    /// knew to be chosen. The checker derives from it what `progress.dat` must show.
     turn: Option<(Instant, Decree)>,
 }
 
 impl World<'_> {
-    /// Takes the batch of a turn. The loop may wait for the disk.
+    /// Queues the batch of a turn, and begins a write if none is under way. That write blocks the member's
+    /// loop, unless the plan or an urgent turn gives it to the second thread.
     pub(crate) fn write(&mut self, end: End, batch: Batch, is_urgent: bool) -> Check {
         let now = self.now;
         let is_aside = self.plan.writes_aside || is_urgent;
@@ -61,13 +63,14 @@ impl World<'_> {
             return Ok(None);
         };
         let mut batches = std::mem::take(&mut process.batches);
+        // Count the log files that this write begins.
         let mut logs = 0;
         let mut newest = None;
         for (_, new_log) in
             batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
         {
             // The legacy library begins the same empty log file again when a checkpoint is due by
-            // time [HARD-373].
+            // time. The simulated member just stays in that file [HARD-373].
             let before = std::mem::replace(&mut newest, *new_log)
                 .or_else(|| Some(process.files.index().files().pop()?.name));
             new_log.take_if(|name| process.node.is_legacy() && Some(*name) == before);
@@ -130,6 +133,7 @@ impl World<'_> {
         }
         let written = batches.finish(&process.files, self.now.since(begun));
         known.durable_log = process.files.index().files().last().map(|log| log.name);
+        // Tell the checker what `progress.dat` must show from now on.
         match turn {
             // A faulty disk has kept `progress.dat` from being written, so the file need not show anything
             // until a later write succeeds.

@@ -95,15 +95,21 @@ impl Learner {
         }
     }
 
+    /// Handles a vote of versions 1 to 6 in three steps:
+    ///
+    /// 1. The fetch fails unless the vote continues both the fetched votes and the local log.
+    /// 2. The vote is skipped if the newest local vote has a higher ballot, or conflicts with it.
+    /// 3. Otherwise the vote is accepted, after a filler vote if it raises both the decree and the ballot.
     fn take_unlinked(&mut self, cx: &Context, vote: Vote) -> Result<VecDeque<Vote>, Learned> {
         let position = vote.position();
         let current = cx.accepted.position();
         let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
+            // The first fetched vote normally repeats the newest local decree. An empty log has none.
             None if position.decree == current.decree || follows_zero => true,
-            // The source's log starts after the end of the local log. So its first vote must directly follow
-            // the newest local vote, just as a vote from the primary must.
+            // The source's log starts after the end of the local log, which is allowed only with a state on
+            // disk. Its first vote must then directly follow the newest local vote, as a primary's must.
             None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
             None => cx.settings.stores_state,
             Some(last) => {
@@ -162,6 +168,7 @@ impl Learner {
     pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
         let first = acceptor.cache().first_decree();
         let Some(learning) = &mut self.learning else { return Learned::Continue };
+        // The cache may have dropped its oldest votes during the fetch, so a reached goal is checked again.
         if learning.need.is_none_or(|need| need <= decree) {
             learning.need = first;
             if first.is_some_and(|first| first <= decree) {
