@@ -1,7 +1,7 @@
 //! A state machine that records its callbacks, and a test directory with addresses for its replicas.
 
 use std::fmt;
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
 
-use crate::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader};
+use crate::replica::{Cookie, CookieSink, Execution, Refused, Replica, Snapshot, StateMachine, StateReader};
 use crate::settings::{Config, ConfigBuilder};
 use crate::types::{Decree, Node};
 
@@ -50,6 +50,8 @@ pub(super) struct Recorder {
     changed: Condvar,
     blocked: Mutex<bool>,
     unblocked: Condvar,
+    /// `snapshot` waits while a test holds this lock.
+    pub(super) snapshot_gate: Mutex<()>,
 }
 
 impl fmt::Debug for Recorder {
@@ -155,6 +157,11 @@ impl StateMachine for Recorder {
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
         self.note(Event::Aborted(why.code(), cookie.0));
+    }
+
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        drop(self.snapshot_gate.lock());
+        Ok(None)
     }
 
     fn try_save_state(&self, writer: &mut dyn Write) -> bool {

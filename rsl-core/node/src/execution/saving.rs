@@ -42,6 +42,7 @@ impl Executor<'_> {
             }
             return Performed::Done;
         }
+        self.state.progress.set_taking_snapshot(true);
         let stage = match self
             .next_vote(&request, head, disk)
             .and_then(|next_vote| Ok((next_vote, self.snapshot()?)))
@@ -53,6 +54,7 @@ impl Executor<'_> {
                 None
             }
         };
+        self.state.progress.set_taking_snapshot(false);
         let Some(stage) = stage else { return Performed::Done };
         self.state.order.lock().set_saving_snapshot(true);
         self.driver.post(Event::SavesAside, true);

@@ -22,6 +22,7 @@ pub struct Progress {
     /// The end of the primary's lease in microseconds of the replica's clock, or 0.
     lease: AtomicU64,
     saving: AtomicBool,
+    taking_snapshot: AtomicBool,
     pipelining: AtomicBool,
     /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's
     /// clock. 0 if there is no such check.
@@ -129,6 +130,16 @@ impl Progress {
     /// Records the beginning or the end of a save that pauses execution.
     pub fn set_saving(&self, saving: bool) {
         self.saving.store(saving, Ordering::SeqCst);
+    }
+
+    /// Whether execution pauses for a checkpoint's snapshot, or for the digest that its proof needs. Unlike a
+    /// save, this aborts no fast read.
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.taking_snapshot.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_taking_snapshot(&self, yes: bool) {
+        self.taking_snapshot.store(yes, Ordering::SeqCst);
     }
 
     /// Whether the engine's role is Primary. The application may not have been notified yet.

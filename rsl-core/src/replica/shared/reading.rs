@@ -231,7 +231,8 @@ impl Reading {
 /// is being saved or copied, because a stall is then tolerated.
 fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
-    let is_excused = !shared.config.watch_execution || progress.is_saving() || progress.lacks_state();
+    let is_saving = progress.is_saving() || progress.is_taking_snapshot();
+    let is_excused = !shared.config.watch_execution || is_saving || progress.lacks_state();
     if is_excused || progress.finished() >= progress.passed() {
         return Duration::ZERO;
     }

@@ -103,6 +103,25 @@ fn a_hanging_application_and_a_silent_member_are_shown() {
     cluster.unload();
 }
 
+/// A supervisor would otherwise restart the member at each checkpoint. The test above is the control.
+#[test]
+fn a_slow_snapshot_is_no_hanging_application() {
+    let cluster =
+        TestCluster::set_up(ProtocolVersion::V6, |config| config, |setup| setup.watch_execution(true));
+    let primary = cluster.settle(b"x", 1);
+    let leader = &cluster.replicas[primary].0;
+    let (saver, recorder) = &cluster.replicas[(primary + 1) % 3];
+    let gate = recorder.snapshot_gate.lock();
+    replicate(leader, b"save", 2).unwrap();
+    until(|| saver.shared().progress.is_taking_snapshot());
+    replicate(leader, b"x", 3).unwrap();
+    until(|| value(&text(), saver, "rsl_execution_lag_seconds", "") > Some(0.1));
+    assert!(Reading::at_once(&saver.shared()).execution_stands_for.is_zero());
+    drop(gate);
+    until(|| !saver.shared().progress.is_taking_snapshot());
+    cluster.unload();
+}
+
 /// A replica that ends by itself needs help; one that was unloaded, as in the test above, does not.
 #[test]
 fn only_an_unwanted_end_is_a_fault() {
