@@ -222,7 +222,7 @@ impl Build {
     #[must_use]
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.compiler);
-        command.arg(self.language.standard()).args(["-Wall", "-Wextra", "-Wpedantic", "-Werror", "-g"]);
+        command.arg(self.language.standard()).args(["-Wall", "-Wextra", "-Wpedantic", "-Werror", "-g1"]);
         command.arg("-I").arg(root().join("include")).args(&self.arguments);
         command.args(words(TEST_FLAGS));
         command
@@ -247,7 +247,9 @@ impl Build {
     /// Several tests and steps need the same programs.
     fn object(&self, source: &Path) -> Result<PathBuf> {
         let mut preprocess = self.command();
-        let text = preprocess.arg("-E").arg(source).output().context("the compiler cannot be started")?;
+        // With debug information, the text would name the working directory, which differs between callers.
+        preprocess.args(["-g0", "-E"]).arg(source);
+        let text = preprocess.output().context("the compiler cannot be started")?;
         let mut hasher = DefaultHasher::new();
         (format!("{preprocess:?}"), text.stdout, text.stderr).hash(&mut hasher);
         let directory = target().join("objects");

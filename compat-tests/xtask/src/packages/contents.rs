@@ -66,7 +66,7 @@ pub(crate) fn build() -> Result<PathBuf> {
 /// The same for a check of the installation alone: from what the tests have built. The next build takes the
 /// name back.
 pub(crate) fn build_quickly() -> Result<PathBuf> {
-    run(cargo().args(["build", "--locked", "--lib", "--bins"]).args(native::AS_FOR_TESTS))?;
+    run(cargo().args(["build", "--locked", "--lib", "--bin=rsl"]).args(native::AS_FOR_TESTS))?;
     Ok(native::target().join("debug"))
 }
 

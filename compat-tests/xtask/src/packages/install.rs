@@ -48,10 +48,10 @@ pub(crate) fn check(steps: &mut Steps) {
     for way in [Way::PkgConfig, Way::CMake] {
         steps.run(&format!("installed library: {}", way.tool()), || {
             ensure!(installed, "nothing is installed");
+            // In one directory, the second build finds the objects of the first, and only links.
+            let out = place.join(way.tool());
+            fs::create_dir_all(&out)?;
             for is_static in [false, true] {
-                let out =
-                    place.join(format!("{}-{}", way.tool(), if is_static { "static" } else { "shared" }));
-                fs::create_dir_all(&out)?;
                 way.build(&prefix, &out, is_static)?;
                 try_programs(&prefix, &out, is_static)?;
             }
@@ -84,13 +84,18 @@ impl Way {
                 let script = format!(
                     "set -e\n\
                      flags=$(pkg-config --cflags --libs '{package} >= {version}')\n\
+                     cflags=$(pkg-config --cflags {package})\n\
+                     cd \"$2\"\n\
                      for sample in counter keyvalue reconfigure; do\n\
-                     c++ -std=c++11 \"$1/$sample.cc\" -o \"$2/$sample\" $flags -Wl,-rpath,\"$3\"\n\
+                     [ -e $sample.o ] || c++ -std=c++11 -c \"$1/$sample.cc\" $cflags\n\
                      done\n\
                      for sample in store store_test; do\n\
-                     c++ -std=c++17 \"$1/replicated/$sample.cc\" -o \"$2/$sample\" $flags -Wl,-rpath,\"$3\"\n\
+                     [ -e $sample.o ] || c++ -std=c++17 -c \"$1/replicated/$sample.cc\" $cflags\n\
                      done\n\
-                     cc -std=c11 \"$1/counter_c.c\" -o \"$2/counter_c\" $flags -Wl,-rpath,\"$3\"",
+                     for object in *.o; do\n\
+                     c++ $object -o ${{object%.o}} $flags -Wl,-rpath,\"$3\"\n\
+                     done\n\
+                     cc -std=c11 \"$1/counter_c.c\" -o counter_c $flags -Wl,-rpath,\"$3\"",
                     version = contents::VERSION,
                 );
                 let mut shell = Command::new("sh");
@@ -129,7 +134,8 @@ fn try_programs(prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
         };
         ensure!(fits, "{}: {listed}", program.display());
     }
-    try_samples(|sample| Command::new(out.join(sample)), &out.join("data"))
+    let data = out.join(if is_static { "data-static" } else { "data-shared" });
+    try_samples(|sample| Command::new(out.join(sample)), &data)
 }
 
 /// Starts the samples that need no other member, as `program` says, and talks to them.

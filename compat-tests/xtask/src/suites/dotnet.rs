@@ -13,6 +13,9 @@ use crate::base::sources::root;
 use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::nuget;
 
+/// The step that builds everything for mono, and tests the bindings there.
+pub(crate) const ON_MONO: &str = "managed bindings on mono";
+
 /// What to do beyond the tests of the bindings on every runtime, and the host contract on the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Args {
@@ -79,7 +82,7 @@ pub(crate) fn run(args: Args) -> Result<bool> {
 
 /// The tests on mono and on the runtime of the SDK, for `cargo xtask test`.
 pub(crate) fn add_steps(steps: &mut Steps) {
-    steps.run("managed bindings on mono", || {
+    steps.run(ON_MONO, || {
         managed::build_framework(false)?;
         tests(&Runtime::mono(), true)
     });

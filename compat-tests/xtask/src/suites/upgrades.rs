@@ -7,6 +7,7 @@ use anyhow::Result;
 use compat_support::{managed, native};
 
 use crate::base::steps::{self, Steps};
+use crate::suites::dotnet;
 
 const TLS: &str = "--tls";
 
@@ -23,10 +24,15 @@ const WITH_TLS: [(&str, &str); 4] = [
     ("during-copy", "rust"),
 ];
 
-/// Plays the usual plans.
+/// Plays the usual plans, after the steps of [`dotnet::add_steps`].
 pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
     let plays = USUAL.map(|(plan, new, options)| play(rsl, plan, new, options));
-    steps.after_build(|| native::rsl().and_then(|_| build_hosts(false)), plays.into());
+    let has_csharp_host = steps.includes(dotnet::ON_MONO);
+    let build = || {
+        native::rsl()?;
+        if has_csharp_host { native::build_programs(false).map(drop) } else { build_hosts(false) }
+    };
+    steps.after_build(build, plays.into());
 }
 
 /// Plays all plans with the Rust host, and each with one of the others; and random steps for ten minutes.
