@@ -43,8 +43,8 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 /// Which steps to run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run what CI runs after the tests: the other seeds, and the checks of the installation, the examples
-    /// and the manual.
+    /// Run what CI runs after the tests: the other seeds, and the checks of other features, the headers for
+    /// Windows, the installation, the examples and the manual.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -59,6 +59,9 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
         // only.
         let mut again = Command::new(env::current_exe()?);
         again.args(env::args_os().skip(1)).env(INCREMENTAL, "0");
+        // Optimising a crate in one piece is a fifth less work. The profile itself keeps many pieces, so that
+        // an incremental build can reuse most of them.
+        again.env("CARGO_PROFILE_CHECKED_CODEGEN_UNITS", "1");
         return Ok(again.status().context("xtask cannot start itself")?.success());
     }
     // A wrong directory fails now, and not after the build.
@@ -73,7 +76,7 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
         }
     }
     if rest || is_selection {
-        run_rest(&mut steps)?;
+        run_rest(&mut steps);
     }
     Ok(steps.summary())
 }
@@ -102,20 +105,17 @@ fn run_tests(steps: &mut Steps) {
     });
 }
 
-fn run_rest(steps: &mut Steps) -> Result<()> {
+fn run_rest(steps: &mut Steps) {
     steps.run("library for the manual", || native::build_workspace().map(|()| Outcome::check(true)));
-    let mut computing = Vec::new();
-    if steps.includes("examples, built") {
-        computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
-    }
-    computing.extend(simulations(|count| count / SHARE_OF_SEEDS..count));
-    steps.beside(computing, |steps| {
+    steps.beside(simulations(|count| count / SHARE_OF_SEEDS..count).collect(), |steps| {
+        steps.run("headers for Windows", windows_headers::check_usual);
+        check_features(steps);
         languages::add_guide_step(steps);
         install::check(steps);
         readme::add_steps(steps);
+        steps.run("examples, built", examples::build);
+        steps.run("examples", examples::test);
     });
-    steps.run("examples", examples::test);
-    Ok(())
 }
 
 /// A step for each profile. `part` picks from its number of seeds.
@@ -135,10 +135,9 @@ fn check_sources(steps: &mut Steps) {
         let complete: Result<Vec<Selection>, String> = COMPLETE.iter().map(|file| file.parse()).collect();
         Ok(Outcome::check(clauses::run(&complete.map_err(anyhow::Error::msg)?, false)?))
     });
-    steps.run("headers for Windows", windows_headers::check_usual);
 }
 
-/// Clippy, and the core without its default features.
+/// The runs of clippy.
 fn lints() -> Vec<(String, Command)> {
     let mut commands = Vec::new();
     // No selection has both the unit tests and the programs with `test = false`.
@@ -147,20 +146,17 @@ fn lints() -> Vec<(String, Command)> {
         clippy.args(["clippy", "--quiet", "--workspace", "--all-features", targets, "--", "-D", "warnings"]);
         commands.push((name.to_owned(), steps::when_idle(&clippy)));
     }
+    commands
+}
+
+/// The core compiles without its default features.
+fn check_features(steps: &mut Steps) {
     for features in ["", "replicated"] {
         let mut check = cargo();
-        check.args([
-            "check",
-            "--quiet",
-            "--package",
-            "rsl-core",
-            "--no-default-features",
-            "--features",
-            features,
-        ]);
-        commands.push((format!("the core with the features [{features}]"), steps::when_idle(&check)));
+        check.args(["check", "--quiet", "--package", "rsl-core"]);
+        check.args(["--no-default-features", "--features", features]);
+        steps.run(&format!("the core with the features [{features}]"), || steps::command(&mut check));
     }
-    commands
 }
 
 /// The steps that use `rsl` and the library as the tests have built them.

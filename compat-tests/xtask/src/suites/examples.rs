@@ -1,7 +1,8 @@
 //! Formats, lints and tests the examples that are projects of their own.
 //!
 //! Cargo picks the features of dependencies for each workspace, so each project would compile the library
-//! again. Copies of them in one workspace share it.
+//! again. Copies of them in one workspace share it. They build in our target directory, which already has
+//! half of their dependencies.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,12 +16,12 @@ use toml::{Table, Value, toml};
 use crate::base::sources::{Source, files, root};
 use crate::base::steps::{self, Outcome};
 
-/// Writes the workspace, and gives the command that compiles it. Clippy is the compiler of the examples
-/// themselves, because `cargo clippy` would check all their dependencies a second time.
-pub(crate) fn build() -> Result<Command> {
+/// Writes the workspace, and compiles it. Clippy is the compiler of the examples themselves, because
+/// `cargo clippy` would check all their dependencies a second time.
+pub(crate) fn build() -> Result<Outcome> {
     let sources = files(&directory(), &[""])?;
-    write_workspace(&target().join("workspace"), &projects(&sources), &sources)?;
-    Ok(in_workspace(&["build", "--all-targets"]))
+    write_workspace(&workspace(), &projects(&sources), &sources)?;
+    steps::command(&mut in_workspace(&["build", "--all-targets"]))
 }
 
 /// Checks the format, and runs the tests in the workspace that [`build`] has written.
@@ -38,8 +39,8 @@ fn directory() -> PathBuf {
     root().join("rsl-core/examples")
 }
 
-fn target() -> PathBuf {
-    native::target().join("examples")
+fn workspace() -> PathBuf {
+    native::target().join("examples/workspace")
 }
 
 fn projects(sources: &[Source]) -> Vec<&str> {
@@ -48,8 +49,8 @@ fn projects(sources: &[Source]) -> Vec<&str> {
 
 fn in_workspace(arguments: &[&str]) -> Command {
     let mut command = cargo();
-    command.args(arguments).args(["--quiet", "--target-dir"]).arg(target());
-    command.current_dir(target().join("workspace")).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    command.args(arguments).args(["--quiet", "--target-dir"]).arg(native::target());
+    command.current_dir(workspace()).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     command
 }
 
