@@ -22,8 +22,16 @@ pub(super) struct Damage {
 }
 
 impl Files {
+    /// Whether a restart may need this file.
+    pub(super) fn is_needed(&self, name: FileName) -> bool {
+        match name {
+            FileName::Log(log) => log >= self.index.oldest(),
+            FileName::Checkpoint(decree) => Some(decree) == self.current_checkpoint(),
+        }
+    }
+
     pub(super) fn note_damage(&self, name: FileName, offset: u64, reason: &str) {
-        let is_needed_log = matches!(name, FileName::Log(log) if log >= self.index.oldest());
+        let is_needed_log = matches!(name, FileName::Log(_)) && self.is_needed(name);
         let mut damage = self.damage.lock();
         let known = damage.files.get(&name).copied();
         damage.files.insert(name, offset.max(known.unwrap_or(0)));

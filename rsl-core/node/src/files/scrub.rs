@@ -76,8 +76,9 @@ impl Files {
         Some(file)
     }
 
-    /// Reads all files, and returns whether any is damaged. The caller must then tell the engine, which
-    /// starts a new log and takes a checkpoint, so that a restart needs no damaged file.
+    /// Reads all files, and returns whether one that a restart needs has gone bad. The caller must then tell
+    /// the engine, which starts a new log and takes a checkpoint. A file that is replaced already may stay for
+    /// long, and must not cause a checkpoint at every scrub.
     #[must_use]
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
         // The previous check may still be running, because reading very large files can take longer than a
@@ -88,7 +89,7 @@ impl Files {
         let logs = logs.map(|log| (FileName::Log(log.name), log.len));
         let checkpoints = listing.checkpoints.into_iter().map(|decree| (FileName::Checkpoint(decree), 0));
         let mut sink = SlowSink { timer: &*self.timer, is_running };
-        let mut has_damage = false;
+        let mut must_replace = false;
         let mut unreadable = 0;
         for (name, durable_len) in logs.chain(checkpoints) {
             let Some(file) = self.open_from_device(name) else { continue };
@@ -97,14 +98,12 @@ impl Files {
                 FileName::Log(_) => send_log(&*file, 0..durable_len, &mut sink),
                 FileName::Checkpoint(decree) => send_checkpoint(&file, decree, 0, &mut sink),
             };
+            must_replace |= verified.is_err() && !was_damaged && self.is_needed(name);
             match verified {
                 // An operator has put an intact copy in its place.
                 Ok(()) if was_damaged => self.note_intact(name),
                 Ok(()) => {}
-                Err(SendError::Damaged { offset, reason }) => {
-                    self.note_damage(name, offset, &reason);
-                    has_damage = true;
-                }
+                Err(SendError::Damaged { offset, reason }) => self.note_damage(name, offset, &reason),
                 // The file stays on offer, because the next read may succeed. But no restart should need it.
                 Err(SendError::Unreadable(error)) => {
                     self.alert_damage(name, &format!("reading failed: {error}"));
@@ -114,6 +113,6 @@ impl Files {
             }
         }
         self.unreadable.store(unreadable, Ordering::Relaxed);
-        self.take_need_for_new_log() || has_damage || unreadable > 0
+        self.take_need_for_new_log() || must_replace
     }
 }

@@ -143,8 +143,20 @@ fn a_damaged_checkpoint_is_not_offered() {
     assert!(!files.scrub(&|| true));
     assert_eq!(offered(&files), Some(EARLIER));
     disk.put(&files.checkpoint_path(EARLIER), b"damaged");
-    assert!(files.scrub(&|| true));
+    assert!(!files.scrub(&|| true), "a newer checkpoint has replaced it already");
     assert_eq!(offered(&files), None);
+}
+
+/// [XFER-56]
+#[test]
+fn scrubs_replace_a_damaged_file_once() {
+    for (name, from_end) in [(FileName::Checkpoint(NEWER), 3), (FileName::Log(Decree::ZERO), 500)] {
+        let (disk, files) = start(Build(2));
+        flip(&disk, &files, name, from_end);
+        assert!(files.scrub(&|| true), "{name}");
+        assert!(!files.scrub(&|| true), "{name}");
+        assert_eq!(files.checkpoints().damaged_files, 1);
+    }
 }
 
 /// [V7-63]
