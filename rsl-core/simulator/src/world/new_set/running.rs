@@ -174,9 +174,7 @@ impl<'a> World<'a> {
     /// the others never see. That member must stop within seconds of executing it, and the others must stay
     /// ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
-        let Some(odd) = self.processes().position(|process| process.node.role() != Role::Primary) else {
-            return Ok(());
-        };
+        let mut odd = 0;
         let until = self.now + self.plan.patience();
         let mut forged = None;
         let mut executed_at = None;
@@ -186,6 +184,11 @@ impl<'a> World<'a> {
             if forged.is_some() && executed_at.is_none() && self.processes().any(is_candidate) {
                 // The election may choose the forged vote for all members, or replace it.
                 return Ok(());
+            }
+            // The first primary may lose an election, and its successor gets no votes.
+            if forged.is_none() {
+                odd =
+                    self.processes().position(|process| process.node.role() != Role::Primary).unwrap_or(odd);
             }
             // A member that is no secondary yet ignores the vote, and fetches the right one.
             let follows = |process: &&mut Process| forged.is_some() || process.node.role() == Role::Secondary;
