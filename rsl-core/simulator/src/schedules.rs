@@ -182,3 +182,35 @@ fn a_log_with_a_hole_needs_a_repair() {
     });
     reach(plans, |world| world.checker.excuses.contains(Excuse::TornAppend) && world.counts.refused > 0);
 }
+
+/// One of two members lacks entries, and the other's log goes bad before it sends them. The set waits for an
+/// operator, whether an incident is under way or not [XFER-56].
+#[test]
+fn the_only_log_with_the_newest_entries_goes_bad() {
+    let mut faults = vec![(5, Fault::Split { side: vec![0], stop: Stop::Lose, lasts: SECOND * 5 })];
+    faults.extend(vec![(9, Fault::Rot { node: 1, harm: Harm::Flip }); 60]);
+    for incident in [None, Some(Incident::NeedlessRepair)] {
+        let plans = sets(2, &faults).map(|mut plan| {
+            plan.service.incident = incident;
+            plan
+        });
+        reach(plans, |world| {
+            world.checker.excuses.contains(Excuse::NoMajority)
+                && world.course.is_open() == incident.is_some()
+                && world.are_newest_entries_only_in_damaged_logs()
+        });
+    }
+}
+
+/// The forged vote has to go to another member then [V7-47].
+#[test]
+fn the_first_secondary_of_a_new_set_becomes_its_primary() {
+    let mut leaders = Vec::new();
+    let mut note = |line: &str| {
+        leaders.extend(line.strip_suffix(" is primary: true").and_then(|start| start.chars().last()));
+    };
+    let outcome = crate::simulate(7_200_887, Profile::Swarm, Some(&mut note));
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.counts.new_sets > 0);
+    assert!(leaders.starts_with(&['1', '1', '1', '0']), "{leaders:?}");
+}

@@ -123,6 +123,7 @@ excuses! {
         "A majority of the members has lost data.",
         "Exactly half of the members have lost data",
         "The only member of a set has lost data.",
+        "A majority still has complete logs.",
         "But every member that has the state is down",
     ];
     /// The set gets more time, and `rsl vouch` for new directories. Ends when a majority may vote.

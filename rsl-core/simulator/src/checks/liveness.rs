@@ -187,7 +187,7 @@ impl World<'_> {
                     let until = self.now + self.plan.patience();
                     let decree = self.checker.history.last_chosen();
                     self.phase = Phase::Convergence { until, decree };
-                } else if self.now > until && self.is_newest_entry_only_on_damaged_disks() {
+                } else if self.now > until && self.are_newest_entries_only_in_damaged_logs() {
                     self.excuse(Excuse::NoMajority, "liveness");
                     self.phase = Phase::Done;
                 } else if self.now > until {

@@ -117,14 +117,19 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether the members with undamaged files are no majority, and all lack the newest entry. A member
-    /// whose file goes bad while it runs keeps its position, but may be unable to send that entry.
-    pub(crate) fn is_newest_entry_only_on_damaged_disks(&self) -> bool {
+    /// Whether the members with undamaged files are no majority, and could fetch the entries that they lack
+    /// only from damaged logs. A member whose log goes bad while it runs keeps its position.
+    pub(crate) fn are_newest_entries_only_in_damaged_logs(&self) -> bool {
         let is_whole = |node: usize| !self.nodes[node].disk.has_damaged_file();
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted.decree);
         let nodes = 0..self.nodes.len();
-        let newest_whole = nodes.clone().filter(|node| is_whole(*node)).filter_map(accepted).max();
-        !self.has_majority(is_whole) && newest_whole < nodes.filter_map(accepted).max()
+        let Some(reached) = nodes.clone().filter(|node| is_whole(*node)).filter_map(accepted).max() else {
+            return false;
+        };
+        let sources: Vec<usize> = nodes.filter(|node| accepted(*node) > Some(reached)).collect();
+        // A fetch begins with the last entry that the member has [WIRE-38].
+        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(reached);
+        !self.has_majority(is_whole) && !sources.is_empty() && sources.iter().all(cannot_send)
     }
 
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run

@@ -11,7 +11,7 @@ use crate::plan::{Incident, member};
 use crate::world::disk::Crash;
 use crate::world::process::{DIRECTORY, Process};
 use crate::world::service::{Mended, NEWEST_VERSION, POISON, STRAY, YEAR, with_payload};
-use crate::world::{Check, Event, World};
+use crate::world::{Check, Event, Phase, World};
 use rsl_core_node::replicated::{Kind, Position, Time};
 use rsl_core_node::{Grouping, Order};
 use rsl_core_protocol::format::{Repair, Repairs};
@@ -197,6 +197,11 @@ impl World<'_> {
     pub(crate) fn attend_incident(&mut self) -> Check {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
         if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT + self.plan.patience() {
+            if self.are_newest_entries_only_in_damaged_logs() {
+                self.excuse(Excuse::NoMajority, "liveness");
+                self.phase = Phase::Done;
+                return Ok(());
+            }
             let says = self
                 .members()
                 .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));

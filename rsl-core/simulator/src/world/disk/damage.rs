@@ -11,6 +11,7 @@ use std::path::Path;
 use super::{Content, Rng, SimDisk, State};
 use crate::world::process::{DIRECTORY, JOURNAL};
 use rsl_core_protocol::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
+use rsl_core_protocol::types::Decree;
 
 pub(super) const PAGE_SIZE: usize = 512;
 const _: () = assert!(PAGE_SIZE as u64 == PAGE, "the unit of the log format");
@@ -111,6 +112,16 @@ fn is_used(state: &State, id: usize) -> bool {
         .names
         .iter()
         .any(|(path, file)| *file == id && path.extension().is_none_or(|end| end != "unreachable"))
+}
+
+/// The highest decree among the intact records of a file. `None` unless it is a log that is in use.
+fn last_in_log(state: &State, id: usize) -> Option<Decree> {
+    let (path, _) = state.names.iter().find(|(_, file)| **file == id)?;
+    let FileName::Log(_) = FileName::parse(path.file_name()?.to_str()?)? else { return None };
+    let mut last = None;
+    let mut scanner = LogScanner::new(&state.files[id].live[..]).ok()?;
+    scanner.records_from(0, |_, record| last = last.max(Some(record.position().decree))).ok()?;
+    last
 }
 
 impl SimDisk {
@@ -238,6 +249,11 @@ impl SimDisk {
     pub(crate) fn is_damaged(&self, name: FileName) -> bool {
         let path = Path::new(DIRECTORY).join(name.to_string());
         self.has_bad_page(|state, file| state.names.get(&path) == Some(&file))
+    }
+
+    /// Whether a log that is still in use has a bad page, and reaches this decree.
+    pub(crate) fn has_damaged_log_from(&self, decree: Decree) -> bool {
+        self.has_bad_page(|state, file| last_in_log(state, file) >= Some(decree))
     }
 
     fn has_bad_page(&self, counts: impl Fn(&State, usize) -> bool) -> bool {
