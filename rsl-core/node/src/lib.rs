@@ -41,7 +41,7 @@ pub use node::membership::review::{Change, ChangeRefused, Check, LastChange};
 pub use node::{
     Action, AnyNode, Appended, Batch, CookieMaker, Environment, LegacyNode, MetadataWrite, NodeEvent,
     NodeSettings, Observation, Offer, Order, OtherCore, ReplicaNode, ServiceStatus, Sources, SpaceCheck,
-    Wish, WishState, Written, check_list, could_found_second_set, edited, is_met, named_by,
+    Wish, WishState, Written, check_list, could_found_second_set, edited, is_met, is_settled, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use rsl_core::node::is_met;
+use rsl_core::node::{is_met, is_settled};
 use rsl_core::types::{MemberId, MemberSet, Node};
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
@@ -182,7 +182,7 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         set.learn(last.configuration, &last.members);
         if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
             return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
-        } else if is_met(&last.members, edit) {
+        } else if is_settled(&last.members, last.early_voter, edit) {
             return Ok(Step::Done(Ok(())));
         }
         let news = set.contact(source).ok().and_then(|member| member.wanted());

@@ -240,6 +240,27 @@ fn a_routine_save_delays_no_promotion() {
     });
 }
 
+/// Each attempt of the leaving primary gives the standby a vote, and takes it back [V7-56].
+#[test]
+fn a_promotion_does_not_succeed_on_an_early_vote() {
+    let mut set = Plan::new(2, &["--admin", "socket"]).start(&ours());
+    let primary = set.write();
+    let other = 1 - primary;
+    let named = set.dir(primary);
+    let standby = set.members[other].clone();
+    let member =
+        |command, what: &str, timeout| rsl(&["member", command, text(&named), what, "--timeout", timeout]);
+    member("demote", &standby.id, "1m").unwrap();
+    set.write();
+    set.ask(other, "canbecome 0");
+    set.until("a handover fails", |_| {
+        member("set", &standby.to_string(), "2s").unwrap_err().contains("has not taken over")
+    });
+    assert_has(&member("promote", &standby.id, "6s").unwrap_err(), "the set continues by itself");
+    set.ask(other, "canbecome 1");
+    member("promote", &standby.id, "1m").unwrap();
+}
+
 /// A member that saves starts no election [V7-56].
 #[test]
 fn the_checkpoint_after_a_change_waits_for_a_primary() {

@@ -52,7 +52,7 @@ use self::dispatcher::Dispatcher;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
-pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, named_by};
+pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_settled, named_by};
 pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};

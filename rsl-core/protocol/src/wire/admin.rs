@@ -196,6 +196,8 @@ bodies! {
         pub wanted: Option<MemberSet>,
         /// What the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
+        /// The member whose vote a failed handover would take back. Releases before 1.3.0 do not say it.
+        pub early_voter: Option<MemberId>,
     }
 }
 

@@ -210,6 +210,12 @@ pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     }
 }
 
+/// Like [`is_met`] for the present members, but does not rely on an early vote, which may be taken back.
+#[must_use]
+pub fn is_settled(present: &MemberSet, early_voter: Option<MemberId>, edit: &Edit) -> bool {
+    is_met(present, edit) && early_voter.is_none_or(|member| !named_by(edit).contains(&member))
+}
+
 /// The members after one edit. The configuration cookie belongs to the application, and is kept.
 ///
 /// # Errors

@@ -37,7 +37,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) use self::judge::Lists;
-pub use self::judge::{check_list, edited, is_met, named_by};
+pub use self::judge::{check_list, edited, is_met, is_settled, named_by};
 use self::leading::{Leading, PrimaryReport};
 use self::notes::Notes;
 pub use self::wish::{CookieMaker, Wish, WishState};
@@ -154,6 +154,7 @@ impl Lists {
             members: self.present.clone(),
             wanted,
             obstacle: if self.has_wish { obstacle } else { None },
+            early_voter: self.early_voter(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Wishes;
-use super::judge::{Lists, Misfit, edited, is_met};
+use super::judge::{Lists, Misfit, edited, is_met, is_settled};
 use super::step::{Facts, Step, needs_known_releases, next_step};
 use super::wish::{Open, View, Wish, WishState};
 use crate::engine::{Role, Status};
@@ -148,6 +148,15 @@ fn a_failed_handover_takes_the_early_vote_back() {
     assert_eq!(pausing("1 2 3 + 4 5n > 3 4 5"), change("1 2 3 4n 5n"));
     assert_eq!(pausing("1 2 3 + 4n 5n > 3 4 5"), Step::Wait(Obstacle::NoSuccessor(ids("3 4"))));
     assert_eq!(step("1 2 3 + 4n 5n > 3 4 5", "3 4 5", ["", "", "", "3 4"]), change("1 2 3 4n 5"));
+}
+
+#[test]
+fn an_early_vote_completes_no_command() {
+    let shown = lists("1 2 + 4 5n > 2 4 5").shown(None);
+    let is_done = |edit| is_settled(&shown.members, shown.early_voter, &edit);
+    assert!(!is_done(Edit::Add(node("4"))));
+    assert!(!is_done(Edit::Promote(node("4").id)));
+    assert!(is_done(Edit::Promote(node("2").id)));
 }
 
 #[test]

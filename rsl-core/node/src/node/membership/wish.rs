@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::judge::{Lists, Misfit, is_met, is_same, named_by};
+use super::judge::{Lists, Misfit, is_met, is_same, is_settled, named_by};
 use crate::engine::{Role, Status};
 use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
@@ -186,9 +186,7 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
-    // An early vote may still be taken back.
-    let is_provisional = lists.early_voter().is_some_and(|member| named_by(goal).contains(&member));
-    if !is_met(&lists.present, goal) || is_provisional {
+    if !is_settled(&lists.present, lists.early_voter(), goal) {
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
         // Do not report success until this member has executed the change, because the caller may next ask
