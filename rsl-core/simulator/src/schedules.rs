@@ -197,7 +197,7 @@ fn the_only_log_with_the_newest_entries_goes_bad() {
         reach(plans, |world| {
             world.checker.excuses.contains(Excuse::NoMajority)
                 && world.course.is_open() == incident.is_some()
-                && world.are_newest_entries_only_in_damaged_logs()
+                && world.waits_for_damaged_logs()
         });
     }
 }
@@ -213,4 +213,25 @@ fn the_first_secondary_of_a_new_set_becomes_its_primary() {
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.new_sets > 0);
     assert!(leaders.starts_with(&['1', '1', '1', '0']), "{leaders:?}");
+}
+
+/// The operator gives both members the state that a command has changed by chance, and corrects the build.
+/// They must still have that state after a restart [V7-50].
+#[test]
+fn the_effect_of_a_stray_command_is_kept_across_restarts() {
+    let faults = [(25, Fault::Unload { node: 0 }), (28, Fault::Unload { node: 1 })];
+    let plans = sets(2, &faults).flat_map(|mut plan| {
+        plan.service.has_digest = true;
+        plan.service.has_versions = false;
+        plan.service.stops_for_answers = false;
+        plan.settings.max_log_len = 1 << 30;
+        [0, 1].map(|node| {
+            plan.service.incident = Some(Incident::Stray { node });
+            plan.clone()
+        })
+    });
+    reach(plans, |world| {
+        let mut services = world.processes().filter_map(|process| process.machine.service());
+        !world.course.is_open() && world.counts.unloaded == 0 && services.any(|service| service.has_strayed())
+    });
 }

@@ -118,7 +118,7 @@ excuses! {
     ];
 
     /// Holds only while the members that have lost nothing are too few.
-    NoMajority: Service, waives [LIVENESS], rows [
+    NoMajority: Service, waives [LIVENESS, &["incident"]], rows [
         "No majority runs.",
         "A majority of the members has lost data.",
         "Exactly half of the members have lost data",
@@ -232,6 +232,9 @@ impl World<'_> {
         let mut open = self.excuses_for_losses();
         if self.has_unwitnessed_build() {
             open.push(Excuse::UnwitnessedBuild);
+        }
+        if self.waits_for_damaged_logs() {
+            open.push(Excuse::NoMajority);
         }
         open
     }

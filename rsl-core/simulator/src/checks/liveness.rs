@@ -187,9 +187,6 @@ impl World<'_> {
                     let until = self.now + self.plan.patience();
                     let decree = self.checker.history.last_chosen();
                     self.phase = Phase::Convergence { until, decree };
-                } else if self.now > until && self.are_newest_entries_only_in_damaged_logs() {
-                    self.excuse(Excuse::NoMajority, "liveness");
-                    self.phase = Phase::Done;
                 } else if self.now > until {
                     return Err(self.stuck("no request is acknowledged", self.plan.patience()));
                 }

@@ -5,7 +5,7 @@
 
 use crate::plan::node_of;
 use crate::world::World;
-use rsl_core_protocol::engine::Wait;
+use rsl_core_protocol::engine::{Role, Wait};
 use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// Whether a directory has all that its member has promised and acknowledged.
@@ -117,9 +117,13 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether the members with undamaged files are no majority, and could fetch the entries that they lack
-    /// only from damaged logs. A member whose log goes bad while it runs keeps its position.
-    pub(crate) fn are_newest_entries_only_in_damaged_logs(&self) -> bool {
+    /// Whether no primary is ready, and the members with undamaged files are no majority, and could fetch the
+    /// entries that they lack only from damaged logs. A member whose log goes bad keeps its position.
+    pub(crate) fn waits_for_damaged_logs(&self) -> bool {
+        let mut primaries = self.processes().filter(|run| run.node.role() == Role::Primary);
+        if primaries.any(|run| run.node.unready(run.clock.shows(self.now)).is_none()) {
+            return false;
+        }
         let is_whole = |node: usize| !self.nodes[node].disk.has_damaged_file();
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted.decree);
         let nodes = 0..self.nodes.len();

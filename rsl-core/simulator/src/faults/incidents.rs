@@ -11,9 +11,10 @@ use crate::plan::{Incident, member};
 use crate::world::disk::Crash;
 use crate::world::process::{DIRECTORY, Process};
 use crate::world::service::{Mended, NEWEST_VERSION, POISON, STRAY, YEAR, with_payload};
-use crate::world::{Check, Event, Phase, World};
+use crate::world::{Check, Event, World};
 use rsl_core_node::replicated::{Kind, Position, Time};
 use rsl_core_node::{Grouping, Order};
+use rsl_core_protocol::engine::Event as EngineEvent;
 use rsl_core_protocol::format::{Repair, Repairs};
 use rsl_core_protocol::types::{Decree, Instant, MemberId};
 use rsl_core_storage::tools::order_skip;
@@ -197,11 +198,6 @@ impl World<'_> {
     pub(crate) fn attend_incident(&mut self) -> Check {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
         if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT + self.plan.patience() {
-            if self.are_newest_entries_only_in_damaged_logs() {
-                self.excuse(Excuse::NoMajority, "liveness");
-                self.phase = Phase::Done;
-                return Ok(());
-            }
             let says = self
                 .members()
                 .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
@@ -333,6 +329,10 @@ impl World<'_> {
             && (1..all.len()).all(|node| has_strayed(node) == has_strayed(0))
         {
             if all.iter().all(is_calm) {
+                // The corrected build could not reproduce the stray command's effect from the log.
+                if has_strayed(0) && !self.order_checkpoints(position.decree) {
+                    return false;
+                }
                 self.course.mended.after(self.checker.history.last_proposed());
                 return true;
             } else if !self.plan.service.stops_for_answers {
@@ -352,6 +352,20 @@ impl World<'_> {
             self.order(0, Order::ChooseState);
         }
         false
+    }
+
+    /// "Run `rsl checkpoint` for each member, so that no restart applies the command again." Returns whether
+    /// all have a checkpoint with this decree.
+    fn order_checkpoints(&mut self, decree: Decree) -> bool {
+        let mut have_all = true;
+        for node in 0..self.plan.initial {
+            let Some(end) = self.end(node) else { return false };
+            if self.process(end).is_some_and(|process| process.files.current_checkpoint() < Some(decree)) {
+                self.give(end, EngineEvent::OrderCheckpoint(decree));
+                have_all = false;
+            }
+        }
+        have_all
     }
 
     fn disk_of(&self, node: usize) -> Arc<dyn Disk> {
