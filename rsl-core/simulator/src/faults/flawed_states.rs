@@ -127,7 +127,7 @@ mod tests {
     /// [V7-58]
     #[test]
     fn no_state_counts_before_it_is_checked() {
-        for (seed, branch) in [(13, DigestFailed), (747, LoadRefuted)] {
+        for (seed, branch) in [(13, DigestFailed), (74, LoadRefuted)] {
             let outcome = simulate(seed, Profile::Swarm, None);
             assert_eq!(outcome.violation, None, "seed {seed}");
             assert!(outcome.rare[branch as usize] > 0, "seed {seed} does not reach {branch:?}");
