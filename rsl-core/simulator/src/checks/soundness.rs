@@ -117,8 +117,8 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether no primary is ready, and the members with undamaged files are no majority, and could fetch the
-    /// entries that they lack only from damaged logs. A member whose log goes bad keeps its position.
+    /// Whether no primary is ready, the intact members are no majority, and only damaged logs have the entries
+    /// that the others lack. A member whose log goes bad while it runs keeps its position.
     pub(crate) fn waits_for_damaged_logs(&self) -> bool {
         let mut primaries = self.processes().filter(|run| run.node.role() == Role::Primary);
         if primaries.any(|run| run.node.unready(run.clock.shows(self.now)).is_none()) {
@@ -133,7 +133,9 @@ impl World<'_> {
         let sources: Vec<usize> = nodes.filter(|node| accepted(*node) > Some(reached)).collect();
         // A fetch begins with the last entry that the member has [WIRE-38].
         let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(reached);
-        !self.has_majority(is_whole) && !sources.is_empty() && sources.iter().all(cannot_send)
+        !self.has_majority(|node| self.is_intact(node))
+            && !sources.is_empty()
+            && sources.iter().all(cannot_send)
     }
 
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run
