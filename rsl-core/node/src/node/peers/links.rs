@@ -45,6 +45,8 @@ struct Silence {
 struct Link {
     /// What the peer has announced in its last answer.
     announcement: Option<Announcement>,
+    /// Another process than the announced one has reported from the peer's address since.
+    has_other_process: bool,
     /// When the last answer arrived on the current connection. `None` until the peer has answered the
     /// greeting.
     answered_at: Option<Instant>,
@@ -202,9 +204,18 @@ impl Links {
         link.answered_at = link.answered_at.and(Some(now));
         if Announcement::fits(message) {
             link.announcement = word.copied();
+            link.has_other_process = false;
             link.answered_at = Some(now);
         }
         limit(link) != before
+    }
+
+    /// Notes which process has sent a report. If it is not the announced one, either message may be a late
+    /// one from before a restart, so a probe has to find out which process runs [V7-43].
+    pub(crate) fn note_process(&mut self, member: MemberId, incarnation: u64) {
+        if let Some(link) = self.links.get_mut(&member) {
+            link.has_other_process |= link.announcement.is_none_or(|peer| peer.incarnation != incarnation);
+        }
     }
 
     /// Whether the connection to this member needs a probe. Secondaries send each other only summaries, which
@@ -212,7 +223,9 @@ impl Links {
     /// log each query, so they are not probed periodically.
     pub(crate) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
         let is_stale = |at| now.since(at) >= REPEAT_INTERVAL && self.summarized_process(member).is_some();
-        self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
+        self.links
+            .get(&member)
+            .is_some_and(|link| link.has_other_process || link.answered_at.is_none_or(is_stale))
     }
 
     /// The incarnation (process identifier) of the replica at this member's address, if its release supports

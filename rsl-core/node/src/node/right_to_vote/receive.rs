@@ -474,12 +474,16 @@ impl Member {
                 self.remind(cx, &arrival, Some(refusal), actions)
             }
             (Ok(()), Named::Summary(_, summary)) if is_there && cx.members.contains(member) => {
+                self.links.note_process(member, summary.incarnation);
                 self.summaries.take(cx, member, summary)
             }
             (Ok(()), Named::MemberNote(_, note)) if is_there && cx.members.contains(member) => {
                 self.wishes.take_note(now, member, note)
             }
             (Ok(()), Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report)) => {
+                if is_there {
+                    self.links.note_process(member, report.incarnation);
+                }
                 self.service.take_report(cx, now, (from, member, is_there), report)
             }
             _ => {}

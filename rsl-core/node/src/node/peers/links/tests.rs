@@ -138,3 +138,17 @@ fn a_connection_that_only_carries_summaries_is_probed_too() {
     legacy.ended(at(60_000), peer());
     assert!(legacy.needs_probe(at(60_000), peer()));
 }
+
+/// [V7-43]
+#[test]
+fn a_late_answer_of_an_earlier_process_leads_to_a_probe() {
+    let mut links = links(true);
+    let running = announcement(1 << 20);
+    let mut earlier = running;
+    earlier.incarnation += 1;
+    for (answer, needs_probe) in [(running, false), (earlier, true), (running, false)] {
+        links.answered(at(1), &status(), Some(&answer));
+        links.note_process(peer(), running.incarnation);
+        assert_eq!(links.needs_probe(at(2), peer()), needs_probe);
+    }
+}
