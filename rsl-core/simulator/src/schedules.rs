@@ -235,3 +235,12 @@ fn the_effect_of_a_stray_command_is_kept_across_restarts() {
         !world.course.is_open() && world.counts.unloaded == 0 && services.any(|service| service.has_strayed())
     });
 }
+
+/// The hole must be in a record of several pages, which few runs achieve [STOR-20].
+#[test]
+fn a_sole_member_cannot_repair_a_hole() {
+    let plan = Plan::new(8_201_635, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        world.plan.repairs && world.checker.excuses.contains(Excuse::TornAppend)
+    });
+}

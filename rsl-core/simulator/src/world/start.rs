@@ -12,7 +12,7 @@ use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::service::{Build, Store};
 use crate::checks::checker::{Checker, Violation};
 use crate::checks::excuses::Excuse;
-use crate::checks::soundness::Soundness;
+use crate::checks::soundness::{Soundness, nodes_of};
 use crate::plan::{Defaults, Plan};
 use crate::rng::Rng;
 use legacy_model::LegacyModel;
@@ -98,13 +98,17 @@ impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
         let is_mixed_up = checker.is_mixed_up();
+        // A hole looks like damage, which only other members can repair.
+        let was_alone =
+            checker.history.configurations().any(|(_, _, members)| nodes_of(members) == [self.node]);
+        let repairs_holes = self.plan.repairs && !was_alone;
         let failed = |error: &dyn std::fmt::Display| {
             if self.faulty || self.disk.is_off() || self.store.has_died() {
                 return NoStart::Disk;
             }
             let text = format!("node {} does not start: {error}", self.node);
             if is_mixed_up
-                || (self.disk.is_wounded() && !(self.disk.has_only_holes() && self.plan.repairs))
+                || (self.disk.is_wounded() && !(self.disk.has_only_holes() && repairs_holes))
                 || self.refused_loads > 0
                 || self.soundness == Soundness::Lost
             {
