@@ -42,6 +42,7 @@ pub(super) struct ClosedConnections {
     from: BTreeMap<Ipv4Addr, u64>,
     /// When the next report is due, if there is anything to report.
     due: Option<Instant>,
+    /// When the last report was made.
     last: Option<Instant>,
 }
 
@@ -166,6 +167,8 @@ pub(super) fn judge(
     if !full && !scarce && own < MAX_PER_ADDRESS && all < MAX_NON_MEMBERS {
         return AcceptDecision::Accept;
     }
+    // Evict from the address with the most connections if it has at least two more than `ip`, so that the two
+    // do not just swap places. Otherwise only a silent connection of `ip` itself can go.
     let greediest = non_members.into_iter().max_by_key(|(from, count)| (*count, *from == ip));
     let greedy = greediest.filter(|(_, count)| *count > own + 1 && own < MAX_PER_ADDRESS);
     let greedy = greedy.map_or(ip, |(greedy, _)| greedy);

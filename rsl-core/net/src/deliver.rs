@@ -39,11 +39,12 @@ const READ_BUFFER: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct Reception {
     buffer: Vec<u8>,
-    /// The members to or from which further bytes of a slow packet have moved.
+    /// The members with which the sending or receiving of a slow packet has made progress.
     pub(super) moving: BTreeSet<MemberId>,
     notes: Notes,
 }
 
+/// The settings for judging received messages, and what those messages have shown about the peers.
 #[derive(Debug, Default)]
 struct Notes {
     configuration: u32,
@@ -138,6 +139,7 @@ impl Reception {
         let count = connection.receive(&mut self.buffer, |payload, tls| sink.deliver(payload, tls))?;
         sink.stats.bytes_received += count as u64;
         connection.member = sink.arrived.member.or(connection.member);
+        // Report progress on a packet that is slow to arrive, because it shows that the sender is alive.
         let since = if sink.arrived.has_packet { now } else { connection.partial_since.unwrap_or(now) };
         connection.partial_since = (connection.buffered() > 0).then_some(since);
         if count > 0 && now.since(since) >= LONG {
@@ -196,6 +198,7 @@ impl Sink<'_> {
         }
         stats.messages_received += 1;
         let announcement = Announcement::find(&message, payload);
+        // Identify the sender. `known_at` is the address at which this replica can reach it.
         let is_certified =
             self.notes.known_by_certificate && tls.is_some() && from.direction == Direction::Inbound;
         let known_at = match self.peers.place(member) {
@@ -203,6 +206,7 @@ impl Sink<'_> {
             None if is_certified => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
             None => None,
         };
+        // Record what the sender announces. Only an outbound connection tells whose packet port that is.
         if Announcement::fits(&message) {
             if from.direction == Direction::Outbound {
                 match announcement {
@@ -222,7 +226,7 @@ impl Sink<'_> {
     }
 
     /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the
-    /// peer's current address on success [HARD-104].
+    /// peer's current address on success [HARD-104]. If `is_certified`, any source address will do.
     fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
         let header = message.header();
         let source = *self.origin.address.ip();

@@ -30,6 +30,7 @@ const MIN_RATE: u64 = 16 * 1024;
 pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) queue: SendQueue,
+    /// When the connection was last readable.
     heard: Instant,
     /// When the receive timeout of the current packet started. It starts with the packet's first byte, or
     /// with the connection itself for the first packet.
@@ -135,6 +136,7 @@ impl PacketService {
                 Ok(arrived) => {
                     inbound.has_spoken |= arrived.has_packet;
                     inbound.is_member |= arrived.is_member;
+                    // Restart the timeout between packets. For the first packet, it runs from the accept.
                     if held == 0 && inbound.has_spoken || arrived.has_packet {
                         inbound.since = now;
                     }

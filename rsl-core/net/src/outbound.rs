@@ -236,6 +236,8 @@ impl PacketService {
         }
         let Ok(place) = self.outbound.find(address) else { return };
         let outbound = &mut self.outbound.all[place].1;
+        // A *call* is an attempt to connect with nothing to send (see `dial_at`). Its failure is not
+        // reported.
         let mut is_call = false;
         // `connection` is `None` if the attempt to connect failed before a socket was created.
         if let Some(connection) = outbound.connection.take() {
@@ -244,6 +246,7 @@ impl PacketService {
                 self.outbound.tokens.remove(&token);
             }
             outbound.queue.rewind();
+            // The packets stay if the connection never opened, or if this service imitates a legacy replica.
             if self.greeting.is_some() && !connection.connecting {
                 for packet in outbound.queue.clear() {
                     self.stats.packets_aborted += 1;
@@ -313,6 +316,8 @@ impl PacketService {
         for (_, inbound) in self.inbound.iter_mut() {
             self.stats.packets_timed_out += inbound.queue.expire(now) as u64;
         }
+        // One late packet ends an outbound connection with its whole queue. Only the late packets count as
+        // failures of the peer.
         let is_due = |_, out: &Outbound| out.queue.deadline().is_some_and(|deadline| deadline <= now);
         for address in self.outbound.addresses(is_due) {
             let packets = self.outbound.get_mut(address).map(|out| out.queue.clear()).unwrap_or_default();

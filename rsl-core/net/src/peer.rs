@@ -59,12 +59,15 @@ pub(super) struct Peer {
     ip: Ipv4Addr,
     port: u16,
     learn_port: u16,
+    /// The number of outstanding packets: submitted, but neither sent nor dropped yet.
     pub(super) unsent: u32,
     pub(super) connected: bool,
     failures: u32,
     failed_at: Option<Instant>,
     pub(super) last_send: Option<Instant>,
+    /// When a packet was last submitted.
     last_attempt: Option<Instant>,
+    /// When the peer was last reported as unreachable.
     last_report: Option<Instant>,
     undecodable: LogLimit,
 }

@@ -16,6 +16,7 @@ pub(super) struct Peers {
     hosts: Vec<Host>,
     by_member: MemberMap<usize>,
     by_key: BTreeMap<PeerKey, usize>,
+    /// The IP address, packet port and index of each peer. Several peers can have the same address.
     by_address: BTreeSet<(Ipv4Addr, u16, usize)>,
     last_key: u64,
 }
@@ -48,6 +49,7 @@ impl Peers {
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
             old.list.into_iter().zip(old.hosts).map(|known| (known.0.node.id, known)).collect();
         for (place, node) in nodes.iter().enumerate() {
+            // The comparison ignores whether the member votes.
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));

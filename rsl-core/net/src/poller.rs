@@ -61,9 +61,9 @@ pub(crate) struct Poller {
     next_token: usize,
     /// Whether the thread always busy-polls, which occupies a whole processor.
     spins: bool,
-    /// `expects` is set if a message is likely to come at once. `polls_from` is the earliest time at which
-    /// the thread may busy-poll.
+    /// Whether a message is likely to come at once.
     expects: bool,
+    /// The earliest time at which the thread may busy-poll. `None` until a wait has been short.
     polls_from: Option<Instant>,
 }
 
@@ -177,6 +177,7 @@ fn poll_briefly(
     }
     poll.poll(ready, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())))?;
     let now = Instant::now();
+    // Unless a backoff is running, busy-poll next time only if this wait was short.
     if polls_from.is_none_or(|from| from <= now) {
         *polls_from = (now - begun < SHORT_WAIT).then_some(now);
     }

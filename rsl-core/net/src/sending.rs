@@ -19,6 +19,7 @@ impl PacketService {
     /// # Errors
     /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
     pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
+        // The message `Chosen` is a status response whose announcement carries the committed decree.
         let is_chosen = matches!(message, Message::StatusResponse(answer) if answer.is_chosen());
         let passed = is_chosen.then(|| message.header().decree);
         let lane = self.lane_answer(to, message);

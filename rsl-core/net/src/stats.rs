@@ -22,7 +22,7 @@ pub struct NetStats {
     pub packets_sent: u64,
     /// Packets that were not written within the send timeout [WIRE-23].
     pub packets_timed_out: u64,
-    /// Packets dropped because another packet of the connection timed out [WIRE-24].
+    /// Packets dropped because their connection broke, or another of its packets timed out [WIRE-24].
     pub packets_aborted: u64,
     /// Answers dropped because their connection was closed or its queue was full [WIRE-8].
     pub answers_dropped: u64,

@@ -47,6 +47,7 @@ pub(crate) struct Attached {
     /// The deadline for the peer's next step of the handshake. It is ignored once the handshake is complete.
     deadline: Instant,
     decoder: PacketDecoder,
+    /// The number of bytes written to the lane, which is the current stream offset.
     written: u64,
     /// The packets in flight, each with the stream offset at which it ends. A packet is removed when the lane
     /// confirms that offset.
@@ -125,8 +126,7 @@ impl Attached {
         Ok(is_greeting)
     }
 
-    /// Handles a poll event for the lane (a faster path, such as RDMA), and marks the lane as readable and
-    /// writable.
+    /// Handles a poll event for the lane.
     pub(crate) fn notified(&mut self) {
         self.lane.notified();
         self.readable = true;
@@ -218,10 +218,9 @@ impl Attached {
 /// Whether an error affects only the lane or the whole connection.
 #[derive(Debug)]
 pub(crate) enum Failed {
-    /// The lane (the connection's faster second path) has failed, but the connection still works.
+    /// The lane has failed, but the connection still works.
     Lane(io::Error),
-    /// A packet that arrived on the lane (the connection's faster second path) has caused the whole
-    /// connection to fail.
+    /// A packet that arrived on the lane has caused the whole connection to fail.
     Connection(Closed),
 }
 

@@ -17,14 +17,12 @@ use crate::trunk::NoLane;
 use crate::types::{Instant, LogLimit};
 use crate::wire::{LaneAddress, Message};
 
-/// How long a replica waits before it offers its peer another lane (a faster path, such as RDMA) on the same
-/// connection.
+/// How long a replica waits before it offers another lane on the same connection.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The minimum time between accepting two offers of a lane (a faster path, such as RDMA) on the same
-/// connection.
+/// The minimum time between accepting two offers on the same connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The kind of lane (a faster path to a peer, such as RDMA) that a replica offers and accepts, if any.
+/// The kind of lane that a replica offers and accepts, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
     kind: Option<LaneKind>,
@@ -43,8 +41,8 @@ impl Offers {
 }
 
 impl PacketService {
-    /// Negotiates lanes (faster paths, such as RDMA). Handles newly received lane offers and replies to this
-    /// replica's offers, and then offers lanes to peers that support them.
+    /// Handles the lane addresses that have arrived, and then makes new offers. An address is an answer on an
+    /// outbound connection, and an offer on an inbound one.
     pub(crate) fn exchange_lanes(&mut self, now: Instant) {
         for (id, peer) in self.reception.take_lanes() {
             let Ok(token) = usize::try_from(id.0) else { continue };
@@ -57,6 +55,8 @@ impl PacketService {
         self.offer_lanes(now);
     }
 
+    /// Ends the handshakes that have timed out, and offers a lane on each outbound connection that could have
+    /// one.
     fn offer_lanes(&mut self, now: Instant) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let mut failed = None;
@@ -113,14 +113,14 @@ impl PacketService {
         let answered = connection.lane.as_mut().map_or(Ok(()), |lane| lane.answered(now, peer));
         if let Err(error) = answered {
             if matches!(NoLane::of(&error), Some(NoLane::SameProcess)) {
+                // A later offer would fail too, so make none.
                 connection.next_lane = Instant(u64::MAX);
             }
             connection.end_lane(&error);
         }
     }
 
-    /// Accepts a member's offer of a lane (a faster path, such as RDMA), and creates the local end. The new
-    /// lane replaces any earlier lane of the connection.
+    /// Accepts a member's offer of a lane, and creates the local end.
     fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let Some(inbound) = self.inbound.get_mut(token).filter(|inbound| inbound.is_member) else { return };
@@ -164,8 +164,7 @@ impl PacketService {
         }
     }
 
-    /// Logs why the packets to `address` go over the TCP connection instead of a lane (a faster path, such as
-    /// RDMA).
+    /// Logs why the packets to `address` go over the TCP connection instead of a lane.
     fn tell_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
         if let Some(left_out) = self.lanes.errors.allows(now, ()) {
             tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");

@@ -16,6 +16,7 @@ use crate::wire::Announcement;
 pub(crate) enum LaneKind {
     /// The application provides the lanes, which are faster paths to peers, such as RDMA.
     Given(Arc<dyn Lanes>),
+    /// The lanes are streams on trunks, which are TCP connections that many replicas share.
     Trunks(Access),
 }
 

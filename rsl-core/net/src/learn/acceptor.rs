@@ -39,6 +39,7 @@ struct Client {
     /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     remote: SocketAddrV4,
+    /// When the connection was accepted.
     since: Instant,
     received: Vec<u8>,
     request: Option<Request>,
@@ -71,6 +72,8 @@ impl Client {
                 Err(error) if self.tls.is_some() => return Err(Closed::Tls(error)),
                 Err(error) => return Err(Closed::Socket(error)),
             }
+            // The first bytes tell a tool's request from a replica's message. Either is decoded once it is
+            // complete.
             let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { continue };
             if admin::MAGIC.starts_with(prefix) {
                 let size = self
@@ -108,6 +111,7 @@ pub(super) struct Acceptor {
     ready: Vec<usize>,
     started: std::time::Instant,
     clients: BTreeMap<usize, Client>,
+    /// The end of the pause after a thread could not be created.
     serve_after: Instant,
     closed_connections: ClosedConnections,
     thread_errors: LogLimit,
@@ -327,6 +331,7 @@ impl Acceptor {
             let Some((&token, &Client { is_member, .. })) = first else { return };
             let mut served = self.shared.served.lock();
             let non_members = served.values().filter(|served| !served.is_member).count();
+            // Abort one transfer at a time. Its thread wakes the acceptor when it ends.
             if served.len() >= most {
                 let displaced = served.values().any(|served| served.displaced);
                 let non_member = served.values_mut().find(|served| !served.is_member);

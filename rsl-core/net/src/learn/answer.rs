@@ -94,6 +94,7 @@ pub(super) fn answer(
     let message = match request {
         Request::Member(message) => message,
         Request::Tool(request) => {
+            // A member reports its new address with this request, so its certificate must name it.
             if let admin::Request::OwnMove { sender, .. } = request
                 && source.tls().checks_members()
                 && tls.as_ref().is_some_and(|session| !session.names(*sender))
@@ -103,6 +104,7 @@ pub(super) fn answer(
             return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
         }
     };
+    // A status query is answered here. A fetch is answered below, once its transport is chosen.
     let is_fetch = match message {
         Message::StatusQuery(query) => {
             if let Some(response) = source.status(query, remote) {

@@ -117,6 +117,7 @@ impl LearnCanceller {
         }
     }
 
+    /// Registers the socket that `cancel` shuts down. Fails if the transfer is cancelled already.
     fn watch(&self, stream: &Arc<TcpStream>) -> io::Result<()> {
         self.0.lock().stream = Some(Arc::clone(stream));
         self.check()
@@ -222,6 +223,7 @@ impl LearnStream {
         self.lane = match (offer, read_lane_trailer(start)) {
             (Offer::Offered(mut lane), Some(peer)) => {
                 lane.connect(&peer)?;
+                // The empty piece tells the server that this end is ready.
                 lane.send(&[], &|| self.canceller.check())?;
                 Offer::Accepted(lane)
             }

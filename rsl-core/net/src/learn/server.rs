@@ -226,6 +226,7 @@ pub(super) struct Shared {
     pub(super) served: Mutex<BTreeMap<u64, Served>>,
     /// The number of connections that wait for a thread.
     pub(super) waiting: AtomicUsize,
+    /// Notified whenever a connection leaves `served`.
     idle: Condvar,
     /// The threads that were started to answer requests and may still be running.
     threads: Mutex<Vec<JoinHandle<()>>>,

@@ -37,10 +37,11 @@ impl Loaded {
     }
 }
 
-/// What stays in use while the present content of the source does worse in the self-check.
+/// The certificates that stay in use after a bad update of the source. An update is bad if its best
+/// certificate ranks lower in the self-check (see `own.rs`).
 #[derive(Debug)]
 struct Fallback {
-    /// The last content that was in use by itself.
+    /// The last content of the source that needed no fallback.
     earlier: Certificates,
     /// That content and the present one, so that new authorities and revocation lists apply at once.
     merged: Loaded,
@@ -67,7 +68,7 @@ pub(super) struct Active {
     present: Loaded,
     fallback: Option<Fallback>,
     choice: Choice,
-    /// What a restart would meet, if earlier certificates stay in use because of it.
+    /// What is wrong with the source while earlier certificates stay in use. A restart would lose those.
     source_flaw: Option<String>,
 }
 
@@ -133,7 +134,7 @@ impl Active {
         has_news
     }
 
-    /// Reloads the certificates if needed, and returns whether it was.
+    /// Reloads the certificates if the source has changed or a retry is due. Returns whether it tried.
     fn reload(&mut self, now: UnixTime) -> bool {
         let content = self.source.read();
         let digest = content.as_ref().map(Content::digest).map_err(ToString::to_string);
@@ -160,6 +161,7 @@ impl Active {
         &self.fallback.as_ref().map_or(&self.present, |fallback| &fallback.merged).certificates.lists
     }
 
+    /// Builds the fallback for the new content `next`, by merging the earlier certificates into it.
     fn fallback_for(&self, next: &Loaded) -> Fallback {
         let earlier = self.fallback.as_ref().map_or(&self.present.certificates, |fallback| &fallback.earlier);
         let mut merged = next.certificates.clone();
@@ -193,7 +195,8 @@ impl Active {
                 (kept, Some(format!("certificate {}: {flaw}", Thumbprint::sha1(&new.own.cert[0]))))
             }
             (Some(new), _) => {
-                // An unusable revocation list fails every certificate, so it shows nothing about either.
+                // Drop the fallback, unless an unusable revocation list has spoiled the comparison by failing
+                // every certificate.
                 if new.flaw.is_none() || self.present.certificates.lists.unusable.is_empty() {
                     self.fallback = None;
                 }

@@ -60,6 +60,7 @@ pub(super) struct Trust {
 /// The state of one search for a certificate chain.
 struct Search<'a> {
     trust: &'a Trust,
+    /// The other certificates that the peer has sent with its own.
     sent: &'a [CertificateDer<'a>],
     role: PeerRole,
     now: UnixTime,

@@ -257,6 +257,7 @@ pub(super) struct Certificates {
     pub(super) engine: Option<rsl_windows_chain::Engine>,
 }
 
+/// The items of all files, before keys are matched with certificates.
 #[derive(Default)]
 struct Found {
     certificates: Vec<CertificateDer<'static>>,
@@ -267,6 +268,8 @@ struct Found {
 }
 
 impl Found {
+    /// Adds the items of one file. An unusable item is ignored unless it may be a revocation list, in which
+    /// case it makes the revocation check fail.
     fn add(&mut self, File { path, bytes, lists_only }: &File) {
         let mut items = match bytes {
             Ok(bytes) => formats::decode(path, bytes),
@@ -300,6 +303,7 @@ impl Found {
         }
     }
 
+    /// Matches keys with certificates, and separates roots from intermediates.
     fn sort(mut self) -> Certificates {
         // Sort valid and later-expiring certificates first. The order matters because an issuer that was
         // renewed with the same key has two certificates, and the first match is sent to peers.

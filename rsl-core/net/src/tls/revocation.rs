@@ -28,6 +28,7 @@ pub(super) struct List {
     /// `None` means that the list covers all certificates of the issuer.
     scope: Option<Vec<u8>>,
     is_delta: bool,
+    /// The entries of the list, by the serial number of the certificate.
     reasons: HashMap<BigUint, ReasonCode>,
     /// The public key that has signed the list, cached after the first successful check. A long list is
     /// expensive to verify.

@@ -396,6 +396,7 @@ impl Tls {
             settings.active = None;
             return Ok(());
         }
+        // Keep the subjects even if no certificate is found below. See `set_subjects`.
         if !self.is_enabled() && !rules.has_thumbprints() {
             settings.rules = rules.clone();
         }

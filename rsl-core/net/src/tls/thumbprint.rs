@@ -97,6 +97,7 @@ impl Thumbprint {
     }
 }
 
+/// Whether the legacy library accepts a thumbprint of this length.
 const fn is_for_legacy(text: &str) -> bool {
     matches!(text.len(), 40 | 41)
 }

@@ -17,8 +17,8 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
-/// An X.509 distinguished name. Comparisons ignore differences in string type, case and spacing, as in
-/// RFC 5280.
+/// An X.509 distinguished name. Comparisons ignore differences in string type, case and spacing, as in RFC
+/// 5280. Each pair is an attribute's type and its normalized value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Name(Vec<(Vec<u8>, Vec<u8>)>);
 

@@ -56,6 +56,7 @@ impl Lane for TrunkLane {
         let other_kind = || io::Error::new(io::ErrorKind::InvalidData, "the peer has another kind of lane");
         let (process, peer) = frame::read_address(peer).ok_or_else(other_kind)?;
         let mut table = self.trunks.table.lock();
+        // The end that accepts a lane waits for the offering end to choose the trunk.
         let Some((local, remote)) = self.path else {
             table.connect(self.number, peer, None);
             return Ok(());

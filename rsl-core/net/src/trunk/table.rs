@@ -68,6 +68,7 @@ pub(super) struct TrunkId(u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
+    /// The local ends of the lanes, by lane number.
     ends: HashMap<u64, End>,
     trunks: HashMap<TrunkId, Trunk>,
     next_trunk: u64,
@@ -136,6 +137,8 @@ impl End {
         Frame::put_header(&mut trunk.out, self.peer, self.read, length);
     }
 
+    /// Takes a frame's acknowledgement and payload. The lane ends if the frame closes it, acknowledges an
+    /// impossible count, or overruns the window.
     fn receive(&mut self, frame: &Frame<'_>) {
         let was_full = self.written - self.confirmed == WINDOW;
         let is_possible = (self.confirmed..=self.written).contains(&frame.read);
@@ -144,6 +147,7 @@ impl End {
         }
         let fits = |bytes: &&[u8]| is_possible && (self.inbox.len() + bytes.len()) as u64 <= WINDOW;
         let Some(bytes) = frame.bytes.filter(fits) else { return self.end() };
+        // Wake the owner only if it may be waiting to write or to read.
         if was_full || self.inbox.is_empty() && !bytes.is_empty() {
             self.notify();
         }

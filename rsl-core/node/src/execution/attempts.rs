@@ -78,6 +78,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         if self.running.iter().any(|attempt| now < attempt.is_alone_until) {
             return None;
         }
+        // Begin a new pass, in which the sources that have stalled come last.
         if self.round.is_empty() && now >= self.next_round {
             let mut sources = sources();
             self.forget_former(&sources);
@@ -85,12 +86,14 @@ impl<S: Copy + PartialEq> Attempts<S> {
             self.round = sources.into();
             self.next_round = now + ROUND_PAUSE;
         }
+        // Take the next source, but skip those that are still answering an earlier attempt.
         let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
         let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
         let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
         // If this source has stalled before, ask the next source at once instead of waiting for another
         // timeout.
         let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
+        // While another source prepares a copy, the request is a *spare* one, which a primary may refuse.
         let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
         let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
         let attempt = Attempt {
@@ -122,6 +125,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// whole timeout, the attempts that are behind it are cancelled. The progress must be steady, so that a
     /// nearly stalled attempt cannot displace one that is catching up.
     fn note_progress(&mut self, now: Instant) {
+        // The most steps among the attempts that make steady progress.
         let mut foremost = 0;
         let moved_at = self.moved_at.get_or_insert(now);
         for attempt in &mut self.running {

@@ -26,6 +26,7 @@ pub struct Restoring<'a> {
     directory: &'a Path,
     /// True if the restore may continue from a state on disk. False for an offline replay.
     resumes: bool,
+    /// How the replica continues from its state on disk. `None` for a state in memory.
     resume: Option<Resume>,
     provenance: Provenance,
     /// The hashes of the log history, each with its decree, as read from the identity file.
@@ -83,6 +84,8 @@ impl<'a> Restoring<'a> {
     /// may have been copied here without that file [V7-58] [V7-53] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
+        // A service needs the scan for its digests or, without versions, for `Kind::Readable`. A directory in
+        // which no replica has run needs it for the skips.
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
         let is_needed =
             service.traits.get().is_some_and(|traits| reads_records(traits) || self.provenance.is_unused);
@@ -138,6 +141,8 @@ impl RestoreTarget for Restoring<'_> {
                 let names_members = checkpoint.is_some();
                 let to_load = if needs { checkpoint } else { None };
                 let is_loaded = host.load(to_load.map(|reader| (reader, &*path)));
+                // A loaded checkpoint supplies the members, so a wrong list in the settings no longer
+                // matters.
                 self.provenance.has_other_list &= !(is_loaded && names_members);
                 is_loaded.then(|| self.read_ahead(decree)).is_some()
             }

@@ -53,8 +53,8 @@ pub enum Recipient {
 }
 
 impl Recipient {
-    /// Whether the state is checked far enough. A backup outvotes nobody, and programs take one right after
-    /// a start.
+    /// Whether the state is checked well enough for this recipient. A backup has the weaker condition,
+    /// because it cannot outvote a correct member, and programs take one right after a start.
     fn may_have(self, service: &ServiceState) -> bool {
         match self {
             Recipient::Member(_) | Recipient::Spare(_) => service.may_give_state(),
@@ -184,6 +184,8 @@ impl<'a> Executor<'a> {
                 )));
             }
         }
+        // Each closure holds the locks that it needs until the state is written. With a snapshot, the
+        // callback lock is released on return, so that execution continues.
         let write: WriteState<'a> = match host.snapshot()? {
             Some(snapshot) => Box::new(move |into| {
                 let _turn = turn;

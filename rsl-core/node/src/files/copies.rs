@@ -70,6 +70,8 @@ impl Files {
             return (from, size);
         }
         let is_of_use = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
+        // Return to the partial copy's source if it answered the last attempt. Another source can continue
+        // the copy only if it offers the same checkpoint.
         let found = if is_of_use && std::mem::take(is_answered) {
             (partial.source, partial.size)
         } else if partial.decree == request.decree {
@@ -103,6 +105,7 @@ impl Files {
                 let _turn = self.copies.turn.lock();
                 let before = self.copies.partial.lock().take().map(|(partial, _)| partial);
                 let copied = self.directory.copy_resumably(from, request, &mut source);
+                // The source counts as answering if the partial copy has changed, and no read has timed out.
                 let is_silent = matches!(&copied, Err(PublishError::Io(error)) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock));
                 let partial = self.directory.partial_copy();
                 *self.copies.partial.lock() =

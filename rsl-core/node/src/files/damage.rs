@@ -118,6 +118,8 @@ impl Files {
         }
     }
 
+    /// Chooses what to offer. After damage in a log, that is the current checkpoint and only the votes after
+    /// it. After damage in that checkpoint, it is the logs, with an older checkpoint if one is usable.
     fn find_substitute(&self, current: Decree, listing: &Listing) -> Option<LogRange> {
         let offer = |checkpoint: Option<Decree>, min_decree_in_log| LogRange {
             min_decree_in_log,
@@ -138,9 +140,8 @@ impl Files {
         if self.index.first_served().is_none() {
             self.directory.serve_older_logs(&self.index);
         }
-        // Only what this run could offer before is offered again. Up to the checkpoint of the start, the logs
-        // may hold votes that were never chosen, and the checkpoints a state that was given
-        // up [V7-21] [V7-50].
+        // Offer nothing older than the checkpoint that was loaded at startup. Older logs may hold votes that
+        // were never chosen, and older checkpoints a state that a repair has replaced [V7-21] [V7-50].
         let first = self.index.first_served().unwrap_or(current.next());
         let first = first.max(self.loaded.map_or(Decree::ZERO, Decree::next));
         let older = listing.checkpoints.iter().copied().rfind(|&decree| {

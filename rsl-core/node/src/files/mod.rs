@@ -83,6 +83,7 @@ pub struct Files {
     pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
+    /// `Some` while files are kept for the rollback of an upgrade.
     way_back: Mutex<Option<way_back::WayBack>>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
@@ -259,7 +260,8 @@ impl Files {
         Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NO_CHECKPOINT).map(Decree)
     }
 
-    /// Whether other replicas may copy the checkpoint of this decree.
+    /// Whether other replicas may copy the checkpoint of this decree: the current one, the one for a
+    /// rollback, or the substitute for a damaged one.
     pub fn is_current(&self, decree: Decree) -> bool {
         self.checkpoint.load(Ordering::SeqCst) == decree.0
             || self.way_back_checkpoint() == Some(decree)

@@ -19,6 +19,7 @@ pub struct DirectoryCheck {
     pub(crate) lost: Vec<FileName>,
     pub(crate) checkpoint: Option<Decree>,
     pub(crate) lacks_identity: bool,
+    /// The marker file of `rsl vouch` exists.
     pub(crate) is_vouched: bool,
     pub(crate) free_space: Option<u64>,
 }
@@ -57,6 +58,7 @@ impl Files {
         let logs = self.index().files();
         let next = checkpoint.map_or(Decree::ZERO, Decree::next);
         let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
+        // Pair each needed file with its minimum length.
         let files = checkpoint.map(|decree| (FileName::Checkpoint(decree), 1)).into_iter();
         let files = files.chain(needed.iter().map(|log| (FileName::Log(log.name), log.len)));
         let is_lost =

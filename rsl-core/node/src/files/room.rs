@@ -49,6 +49,7 @@ impl Files {
 pub(super) struct MakingRoom<'a, T> {
     stream: T,
     files: &'a Files,
+    /// The bytes that have passed since the free space was last checked.
     unchecked: usize,
 }
 

@@ -144,8 +144,8 @@ impl Files {
         Ok(sent.or_else(|error| self.end_answer(name, error)))
     }
 
-    /// Does not wait for a file that another program has locked. Each repeated request would block one more
-    /// thread of the learn port, until none is left for a status query.
+    /// Opens a file, and fails at once if another program has locked it. If it waited, each repeated request
+    /// would block one more thread of the learn port, until none is left for a status query.
     pub(super) fn open(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
         self.directory.disk().try_open(&self.directory.file(name), OpenMode::Read)
     }
@@ -222,6 +222,7 @@ pub(super) fn send_checkpoint(
     };
     let body = reader.header_len();
     send_range(&**file, from..body, &mut buffer, into)?;
+    // Begin with the block that contains `from`. It is verified whole, but sent only from there on.
     let block_len = data_len + BLOCK_CHECKSUM;
     let mut offset = body + from.saturating_sub(body) / block_len * block_len;
     while offset < size {

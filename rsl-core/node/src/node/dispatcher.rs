@@ -115,6 +115,7 @@ impl Dispatcher {
         }
     }
 
+    /// Moves the client requests whose batching delay is over from their queue to `events`.
     pub(super) fn add_requests(
         &mut self,
         now: Instant,

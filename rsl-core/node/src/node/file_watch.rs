@@ -36,10 +36,12 @@ pub(super) struct FileWatch {
     is_checking: bool,
     /// The missing files that the replica needs to restart.
     lost: Vec<FileName>,
+    /// The whole directory was deleted.
     is_gone: bool,
     /// `Some` while the replica waits for a new checkpoint to replace the lost files. Holds the checkpoint
     /// that was current when the repair began.
     repairs_after: Option<Option<Decree>>,
+    /// A repair has begun since the replica started.
     has_repaired: bool,
     /// The engine was last told to offer something in place of a damaged file.
     has_substitute: bool,
@@ -151,6 +153,7 @@ impl FileWatch {
             FileWatch::take_vouch(cx);
         }
         self.withdraw_damaged_files(cx);
+        // `lost` is out of date if another checkpoint has become current during the check.
         let is_current = !self.is_gone && checkpoint == cx.files.current_checkpoint();
         let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
         if renews {
@@ -193,6 +196,7 @@ impl FileWatch {
         if lost.is_empty() && !self.lost.is_empty() {
             tracing::warn!("a new checkpoint has replaced the deleted files");
         }
+        // A repair ends when nothing is missing, or when there is a new checkpoint and no log is missing.
         self.repairs_after.take_if(|before| lost.is_empty() || (*before != checkpoint && !has_lost_log));
         self.lost = lost;
         if begins {

@@ -117,6 +117,7 @@ impl Member {
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
         let identity = &mut self.identity;
+        // The right to vote: which set this directory belongs to, and whether it may found one.
         if cx.metadata.is_vouched {
             identity.vouch(now, &cx.core, actions);
             *cx.state.set_identity.lock() = identity.machine.settled();
@@ -146,12 +147,14 @@ impl Member {
         }
     }
 
+    /// Advances the membership changes that operators have requested (the *wishes*).
     fn watch_wishes(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
             cold_path();
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
             let had_need = self.wishes.needs_checkpoint();
             self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
+            // A `Summary` asks the secondaries for the checkpoint, so send one at once.
             if self.wishes.needs_checkpoint() && !had_need {
                 self.summaries.has_answer = true;
             }
@@ -344,6 +347,8 @@ impl Member {
             Founding::report_stranded(cx, &self.identity, now);
         }
         self.founding.watch(cx, &self.identity, turn);
+        // Send the summaries. They also ask the secondaries for a checkpoint if a repair of files or a new
+        // member needs one. For the latter, any decree will do.
         if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
             cold_path();
             self.summaries.update_held(&cx.core, is_logged);

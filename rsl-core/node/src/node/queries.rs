@@ -139,7 +139,8 @@ impl ReplicaNode {
     }
 
     /// Passes the status replies of the proposed `members` to the engine. Returns the members that would not
-    /// take part in the new configuration, each with the reason.
+    /// take part in the new configuration, each with the reason. A `Probe` is a member's id with its reply,
+    /// if it gave one.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
         *self.cx.state.features.lock() =
@@ -163,6 +164,8 @@ impl ReplicaNode {
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
+        // `word` is the replica's `Announcement`. If the ids of the directories cannot be compared, accept a
+        // replica that is in a configuration and has not lost its right to vote.
         let has_its_directory = match (word, self.member.identity.machine.directory_of(*member)) {
             (Some(word), Some(directory)) => word.directory == directory,
             _ => {

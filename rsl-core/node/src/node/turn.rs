@@ -30,6 +30,7 @@ impl ReplicaNode {
         }
     }
 
+    /// Holds back the actions that must wait for a write of metadata, and releases those whose wait is over.
     pub(super) fn hold(&mut self, actions: &mut Vec<Action>) {
         self.order_identity_write();
         self.cx.metadata.hold(actions);
@@ -112,6 +113,7 @@ impl ReplicaNode {
             self.take(now, event, actions);
         }
         self.arrived = arrived;
+        // Add the node's own events and the client requests, and run the engine.
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
         self.member.begin_turn(&mut self.cx, turn, actions);
@@ -122,6 +124,7 @@ impl ReplicaNode {
             _ if is_checked => self.check_short_turn(turn, actions),
             concern => self.run_steps(concern, turn, actions),
         }
+        // Let the member's parts react to the result, and turn the engine's effects into actions.
         let appends = |effect: &Effect| matches!(effect, Effect::Append { .. });
         let is_logged =
             !self.dispatcher.appends.are_pending() && !self.dispatcher.output.effects.iter().any(appends);
@@ -139,7 +142,8 @@ impl ReplicaNode {
         now
     }
 
-    /// Returns which parts of the engine must run to handle the pending events.
+    /// Returns which parts of the engine must run to handle the pending events. Steps are skipped only if all
+    /// events have the same concern, and no timer is due.
     fn concern(&self, turn: Turn<'_>) -> Concern {
         let is_late = |at: Option<Instant>| at.is_some_and(|at| at <= turn.now);
         let mut concerns = self.cx.events.iter().map(|event| self.cx.core.concern(event));

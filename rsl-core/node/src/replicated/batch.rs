@@ -136,6 +136,7 @@ impl<T: Answer> Batch<'_, T> {
             }
         };
         let mut clients = self.clients.write();
+        // The first `Checked` request changes the table of clients, so a store must rewrite it.
         if matches!(request.kind, Kind::Checked(_))
             && clients.begin_checking()
             && let Some((notebook, _)) = &mut self.notebook
@@ -155,6 +156,7 @@ impl<T: Answer> Batch<'_, T> {
         self.remember(id, answer);
     }
 
+    /// Records the request and its answer for later duplicates, in memory and in the notes of a store.
     fn remember(&mut self, once: Once, answer: Option<Vec<u8>>) {
         let (id, fingerprint) = match once {
             Once::Numbered(numbered) => numbered,

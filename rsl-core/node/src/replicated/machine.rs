@@ -188,6 +188,7 @@ impl<A: Application> Core<A> {
     ) -> Result<Option<DueDigest>, Ended> {
         let service = host.service();
         let decree = vote.decree();
+        // The indexes of the requests that are not applied. Streams leave them out.
         let mut repeats = Vec::new();
         let mut count = 0;
         let mut done = |done| {
@@ -226,6 +227,7 @@ impl<A: Application> Core<A> {
             };
             return Err(io::Error::other(why).into());
         }
+        // The batch is complete. Publish it, and answer the remaining callers.
         state.is_torn = false;
         self.recent.add(vote, state.time, repeats, state.answers.take());
         self.publish(&mut state, &service, Some(head));
@@ -235,6 +237,7 @@ impl<A: Application> Core<A> {
         if head.has_records
             && let Some(canary) = &mut *self.canary.lock()
         {
+            // An agreed digest may show that the canary, which detects shared data, is no longer needed.
             let decided = service.applied.lock().agreement.decided(decree);
             if let Some(digest) = decided {
                 canary.see_digest(digest);
@@ -354,6 +357,7 @@ impl<A: Application> Core<A> {
     ) -> Option<DueDigest> {
         let has_time = now >= *self.digest_at.lock();
         let applied = &mut *service.applied.lock();
+        // `None` means that the digest is optional. Only then may a primary delegate it.
         let is_needed = applied.agreement.needs_digest(decree);
         if is_needed.is_none() && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
             RareBranch::DigestDelegated.reached();

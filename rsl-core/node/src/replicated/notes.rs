@@ -51,12 +51,13 @@ pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 pub struct Notebook {
     /// The highest key among the valid metadata entries in the store.
     last: u32,
-    /// The sizes of two parts of the store's metadata: the full table of clients (`base`), and all
-    /// incremental entries after it (the next field).
+    /// The size of note 1, the full table of clients.
     base: usize,
+    /// The total size of the notes from 2 on.
     later: usize,
     /// The answers of the present batch.
     answers: Vec<u8>,
+    /// Note 1 must be written again.
     is_outdated: bool,
     pub(super) verdict: StoredVerdict,
 }

@@ -223,6 +223,7 @@ impl<A: Application> State<A> {
             }
         }
         if let Some(store) = application.as_store() {
+            // A store's own notes say what it holds, whether or not a checkpoint was loaded into it.
             let note = |key| store.note(key);
             let notebook = &mut self.notebook;
             let read;

@@ -74,6 +74,7 @@ impl Fingerprint {
         }
     }
 
+    /// The fingerprint of a command whose bytes may come in any order.
     pub(crate) fn of_unordered(command: &[u8]) -> Fingerprint {
         let sum = command.iter().fold(0, |sum: u64, byte| sum.wrapping_add(mix(1, (*byte).into())));
         Fingerprint::new(fingerprint(command), sum, true)
@@ -105,6 +106,7 @@ const EMPTY: [&str; 10] = [
 /// A JSON array or object whose closing bracket has not been read yet.
 #[derive(Default)]
 struct Open {
+    /// The sum of the items' hashes, which does not depend on their order.
     sum: u64,
     items: usize,
     /// The hash of the name of the JSON field whose value comes next.
@@ -122,6 +124,7 @@ fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
     loop {
         rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
         let is_token = !matches!(rest[0], b'}' | b']');
+        // Hash the next token, or the array or object that ends here. An empty value has the hash 0.
         let value = match rest[0] {
             b'{' | b'[' if open.len() == MAX_DEPTH => return None,
             b'{' | b'[' => {
@@ -144,6 +147,7 @@ fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
         let Some(parent) = open.last_mut() else {
             return rest.trim_ascii().is_empty().then_some((value, fields, has_other_forms));
         };
+        // A token before a colon is a field's name. The top six bits of a hash select its bit in `fields`.
         if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
             parent.name = Some(value);
             rest = after;

@@ -134,6 +134,7 @@ impl Keys {
         }
     }
 
+    /// Whether one more key would exceed the limit, even after the expired keys are dropped.
     fn is_full(&self, key: Key, now: u64) -> bool {
         let most = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
         let excess = (self.known.len() + 1).saturating_sub(most);
@@ -160,6 +161,8 @@ impl Keys {
             self.unanswered.pop_first();
             self.known.remove(&hash);
         }
+        // Answers may use half of the memory. Beyond that, those that expire first are dropped, but their
+        // keys stay.
         let room = key.memory / 2;
         let answer = answer.filter(|answer| answer.len() as u64 <= room).map(Box::from);
         let until = now.saturating_add(key.retention);

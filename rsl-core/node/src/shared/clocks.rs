@@ -60,6 +60,8 @@ impl MajorityClock {
     /// `own` clocks. Returns `None` if there are fewer than `quorum` clocks in total.
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
+        // The latest time that `count` other clocks have reached. A majority has reached `low` without the
+        // local clock, and can reach at most `high` with it.
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
         let low = reached_by(quorum);
         let high = reached_by(quorum.saturating_sub(own));
@@ -102,6 +104,7 @@ impl MajorityClock {
 /// majority agreed, and extrapolates it with the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct LatestClock {
+    /// The clock on which a majority last agreed, and when that was.
     agreed: Option<(Offset, Instant)>,
 }
 

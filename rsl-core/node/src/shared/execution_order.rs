@@ -289,6 +289,8 @@ impl ExecutionOrder {
         !self.saves.is_empty() || !self.has_loop() || state.progress.lacks_state()
     }
 
+    /// Chooses the next work, in this order of priority: copying a missing state, a save, the notifications
+    /// at the front of the queue, and the first job.
     fn decide(&mut self, state: &NodeState) -> Due {
         let has_loop = self.has_loop();
         if !has_loop {
@@ -322,11 +324,12 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint
-        // decision may depend on a callback that is queued after the notification.
+        // Stay behind a running fetch (see `reads_ahead`).
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
+        // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint
+        // decision may depend on a callback that is queued after the notification.
         let waits = self.hold || self.asked.is_some() || is_near;
         // A state on disk must not get ahead of the log, because the replica would refuse to restart with
         // such a state.

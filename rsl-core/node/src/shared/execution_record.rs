@@ -36,6 +36,7 @@ pub(crate) struct ExecutionRecord {
 
 #[derive(Default)]
 struct NoteFile {
+    /// `None` while the file must not be written: before `open`, and after `fail` or `close`.
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,

@@ -68,8 +68,10 @@ pub trait Stopwatch: std::fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 struct State {
     open: bool,
+    /// A request with `Grouping::LastDecree` was accepted.
     draining: bool,
     stopped: bool,
+    /// The length of the primary cookie, which every log entry carries.
     cookie_len: u64,
     /// The maximum length of a log entry that all members accept.
     limit: u64,
@@ -176,6 +178,7 @@ impl RequestQueue {
         self.check_space(len)
     }
 
+    /// Applies the queue limit. An empty queue accepts even a request that exceeds it.
     fn check_space(&self, len: u64) -> Result<(), Refused> {
         let queued = self.queued.load(Ordering::Relaxed);
         if queued > 0 && queued + len + OVERHEAD > self.queue_limit {

@@ -159,6 +159,7 @@ impl Start<'_> {
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
         right_to_vote::take_over(&self, &directory)?;
+        // Find out whose directory this is, and whether the given list of members fits it.
         let found = IdentityAtStart::read(&**self.disk, directory.path());
         let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
         let mut identity = self
@@ -178,6 +179,7 @@ impl Start<'_> {
             .map_err(|source| DirectoryError::Io { path: directory.path().join(REPAIRS_FILE), source })?;
         target.opened(&directory, repairs.clone());
 
+        // Load the checkpoint and replay the log. A state on disk must fit that log.
         let restored = self.restore(&directory, target)?;
         let resume = target.resume();
         if let Some(resume) = &resume {
@@ -190,6 +192,7 @@ impl Start<'_> {
         if let Some(given) = self.members {
             warn_about_other_members(given, &restored.recovered.voting_configuration);
         }
+        // Prepare the log, the journal and the other files for the running replica.
         let votes = restored.unpassed_votes()?;
         let progress = directory.progress().map_err(StartError::Progress)?;
         let Restored { recovered, mut log, notes, saving_refused } = restored;
@@ -249,6 +252,7 @@ impl Start<'_> {
         match target.failure() {
             Some(why) => Err(StartError::Application(why)),
             None => match restored {
+                // The application has refused a copied checkpoint. Restore again without a state.
                 Err(error)
                     if matches!(*error.reason, RestoreReason::Refused { is_copy: true, .. })
                         && target.does_without_state(error.to_string()) =>

@@ -72,6 +72,7 @@ pub(crate) fn open_identity(
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
     let own_record = if is_reused { None } else { known };
+    // Without a usable record, the directory gets a new identity.
     let Some(mut record) = own_record else {
         let file = current(random_directory_id(random));
         let files = Listing::read(disk, directory.path()).map_err(failed)?;
@@ -133,6 +134,7 @@ pub(crate) fn open_identity(
         directory.write_record(&record).map_err(failed)?;
         return Ok(record);
     }
+    // The directory is this member's own. Record a new address, or that its history was deleted.
     let mut file = current(known.directory);
     file.claim = known.claim;
     file.settled_at = known.settled_at;

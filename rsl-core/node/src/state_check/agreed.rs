@@ -82,7 +82,9 @@ pub(crate) struct Agreement {
     pub(crate) reproduced: Decree,
     /// Like `reproduced`, but without the digests that this build is not required to match.
     pub(crate) matched: Decree,
+    /// The digest in the log that the state has failed to match.
     contradicted: Option<DigestRecord>,
+    /// The state has matched some digest since it was loaded.
     has_matched: bool,
     /// True if the state matched one digest in the log and then, with the same build, failed to match a later
     /// one. The fault is then in the state, not in the digest function.
@@ -217,9 +219,11 @@ impl Agreement {
         }
         let last = self.compared.replace(record);
         self.has_matched |= digest == record.digest;
+        // `is_certain` follows `has_matched` until the first mismatch, and then keeps its value.
         self.is_certain &= self.contradicted.is_some();
         self.is_certain |= self.has_matched && self.contradicted.is_none();
         match (record.basis, digest == record.digest) {
+            // An objection counts only against a state that a newer build has changed.
             (Basis::OlderBuild(older), false) if self.applied_by > older => {
                 self.contradicted.get_or_insert(record);
             }
@@ -238,6 +242,8 @@ impl Agreement {
                 self.matched = record.decree;
                 self.reproduced = self.reproduced.max(record.decree);
                 self.applied_by = self.kind.map_or(0, |kind| kind.version);
+                // A match clears an earlier mismatch only by an operator's choice, or if that mismatch was
+                // inherited.
                 let lifted = self.contradicted.take_if(|_| basis == Basis::Operator || self.is_inherited);
                 if basis == Basis::Operator
                     && (lifted.is_some() || last.is_none_or(|last| last.basis != basis))

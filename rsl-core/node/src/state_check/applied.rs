@@ -119,7 +119,7 @@ impl Applied {
         agreement.kind.is_some().then_some(if is_void { Decree::ZERO } else { agreement.reproduced })
     }
 
-    /// How far the state is checked, if only a digest of `decree` or a later one counts [V7-58].
+    /// The result of the check, counting only the digests of `decree` or later [V7-58].
     pub(crate) fn checked_from(&self, decree: Decree) -> Checked {
         let agreement = &self.agreement;
         if agreement.kind.is_none() {

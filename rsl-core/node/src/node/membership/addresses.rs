@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 use crate::types::{MemberId, MemberSet, Node};
 
+/// The IP address of an entry as text, or else its host name in lower case.
 fn machine(node: &Node) -> Vec<u8> {
     if node.ip.is_unspecified() { node.host().to_ascii_lowercase() } else { node.ip.to_string().into_bytes() }
 }

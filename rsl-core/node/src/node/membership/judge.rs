@@ -125,7 +125,7 @@ impl Lists {
         Ok(members)
     }
 
-    /// The successor that has got its vote before the last step of the unfinished change.
+    /// The successor that was promoted before the last step of the unfinished change (see `step.rs`).
     pub(super) fn early_voter(&self) -> Option<MemberId> {
         self.present.voters().map(|node| node.id).find(|member| !votes(&self.before, *member))
     }

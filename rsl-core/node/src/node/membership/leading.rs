@@ -28,6 +28,7 @@ pub(super) struct Leading {
     /// the sequence number of each member's last `MemberNote` before that start. The primary confirms those
     /// messages once a majority has acknowledged it as primary since the start.
     confirming: Option<(Term, Moment, Rounds)>,
+    /// The notes that the last completed check has confirmed.
     confirmed: Rounds,
     /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
     /// one, because it may have crashed just before, or its disk may have failed.
@@ -61,6 +62,7 @@ impl Leading {
         self.due_since.is_some() || self.confirming.is_some()
     }
 
+    /// Does the primary's work in one poll. In any other role, the report is empty.
     pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> PrimaryReport {
         let Poll { now, status, lists, notes, .. } = *poll;
         // A new configuration has to elect a primary. The primary that proposed the operator's change skips
@@ -82,11 +84,13 @@ impl Leading {
         let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
         let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
         let mut report = PrimaryReport { obstacle: None, asker, confirmed: self.confirmed.clone() };
+        // Wait until the previous step is committed and executed.
         if [status.configuration, status.state_configuration] != [lists.number; 2]
             || self.proposed.is_some_and(|(last, _)| last == term)
         {
             return PrimaryReport { obstacle: Some(Obstacle::Changing), ..report };
         }
+        // A waiting caller needs proof that this is the newest configuration (see `confirming`).
         let has_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
         if has_caller || poll.has_caller {
             let begin = || (term, notes.moment(now, status), notes.heard(now));
@@ -126,6 +130,7 @@ impl Leading {
         if self.attempts.follow(cx, now, wanted) {
             return Obstacle::Changing;
         }
+        // Gather the facts, and choose a step. The features of a newcomer are known only from the offer.
         let has = |member, feature| {
             let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
             let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
@@ -172,6 +177,8 @@ impl Leading {
                 return Obstacle::UnknownRelease(unheard);
             }
         }
+        // The step must still be right if only the members with a fresh acknowledgement count (see
+        // `due_since`).
         let since = due_since.unwrap_or(status.accepted.decree);
         let has_written = |member| {
             member == own || status.votes.iter().any(|(id, vote)| *id == member && vote.decree > since)
@@ -222,6 +229,8 @@ impl Leading {
                 _ => return obstacle,
             },
         };
+        // Propose the next configuration. Unless this is the last step, it records the target list if it can,
+        // so that another primary can continue.
         let next = MemberSet { nodes, cookie: wanted.cookie.clone() };
         let records = !is_same(&next, wanted) && next.nodes.iter().chain(&wanted.nodes).all(knows_wishes);
         let with_wish = records

@@ -62,6 +62,7 @@ pub(super) struct Wishes {
     /// The member lists of the engine's current configuration. The executed configuration may lag far behind
     /// while a checkpoint is being saved.
     lists: Lists,
+    /// The wishes whose callers wait at this member, oldest first.
     open: Vec<Open>,
     notes: Notes,
     leading: Leading,
@@ -137,6 +138,7 @@ impl Poll<'_> {
             let state = open.follow(&view, &mut offer);
             let stays =
                 (open.wish.watch)(&state) && matches!(state, WishState::Offered(_) | WishState::Recorded(_));
+            // A wish that ends withdraws the offer that it has just made.
             offer.take_if(|_| !stays && !had_offer);
             stays
         });
@@ -260,6 +262,8 @@ impl Wishes {
         note.echo = Some(echo.clone());
         notes.take(now, own, note.clone());
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
+        // Add the offer of a local caller, and then the primary's report. The note is stored after each step,
+        // because the next step reads it like any other member's.
         note.offer = poll.follow(open, cx.core.unready(now).is_none());
         note.is_asking = !open.is_empty();
         notes.take(now, own, note.clone());
@@ -270,6 +274,7 @@ impl Wishes {
         note.echo = Some(Echo { confirmed, ..echo });
         notes.take(now, own, note.clone());
 
+        // Send the note and keep polling while a change is under way, or some member asks for notes.
         let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
         let is_behind = status.state_configuration < lists.number;
         note.is_asking |= leading.is_asking();

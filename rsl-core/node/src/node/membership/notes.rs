@@ -112,6 +112,7 @@ impl Notes {
                     (*configuration == status.configuration && echoes(echo))
                         || vote.is_some_and(|vote| vote.decree > since.accepted)
                 }
+                // Without an echo, as from an earlier release, only the times of arrival can be compared.
                 earlier => {
                     earlier.is_some_and(|(at, _)| *at > since.at)
                         || vote.is_some_and(|vote| vote.at > since.at)

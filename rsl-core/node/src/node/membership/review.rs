@@ -390,6 +390,8 @@ impl Change {
         if let Some(conflict) = usage.refusal([&self.present, &meanwhile, self.wanted()], lacks) {
             return Err(ChangeRefused::EarlierRelease(conflict.member, conflict.obstacle.name()));
         }
+        // A member that has never answered may run the legacy library, which lacks IPv6. That matters only if
+        // the set has not excluded that library already.
         let is_unheard = |node: &&Node| self.present.contains(node.id) && known(node.id).is_none();
         if self.check > Check::Nothing
             && self.adds_ipv6()
@@ -468,6 +470,8 @@ fn judge(
     let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
     let stays =
         |member| present.get(member).zip(members.get(member)).is_some_and(|(old, new)| !is_move(old, new));
+    // Keep only the members that are added, promoted or moved. `votes` orders them: absent from the list,
+    // non-voting, voting.
     absent.retain(|(member, why)| {
         let has_moved = check == Check::Moved && !stays(*member);
         // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address

@@ -117,6 +117,7 @@ impl Open {
         } else if self.unconfirmed.is_some() || offer.is_some() {
             return self.wait(view, false);
         }
+        // The configuration is confirmed, and no older request has made an offer. Apply the edit.
         let mut members = match lists.judge(&self.wish.edit) {
             Ok(members) => members,
             Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
@@ -127,6 +128,7 @@ impl Open {
         };
         let is_whole = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
         let goal = if is_whole { Edit::Set(members.nodes.clone()) } else { self.wish.edit.clone() };
+        // The edit changes nothing, so there is nothing to offer.
         if is_same(&members, &lists.wanted) {
             if view.asker.is_some_and(|asker| asker != view.own) {
                 return self.wait(view, false);

@@ -201,6 +201,7 @@ impl Links {
         link.pause = Duration::ZERO;
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
         let before = limit(link);
+        // Only a message that can carry an announcement counts as the first answer on a connection.
         link.answered_at = link.answered_at.and(Some(now));
         if Announcement::fits(message) {
             link.announcement = word.copied();

@@ -20,6 +20,7 @@ const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) struct PipeliningSwitch {
     /// The setting `pipelining` is on, or the set was founded with pipelining.
     is_wanted: bool,
+    /// The setting `found_with_pipelining`.
     is_wanted_by_founders: bool,
     /// The end of the founding period, in which a new set may still turn on pipelining because of
     /// `found_with_pipelining`.

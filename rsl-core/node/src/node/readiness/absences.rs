@@ -26,6 +26,7 @@ struct Absence {
 struct Excuse {
     at: Instant,
     promised: Ballot,
+    /// The peer is a secondary, or has answered `NotAccepted`.
     follows: bool,
 }
 
@@ -39,6 +40,7 @@ pub(crate) enum News {
 #[derive(Debug)]
 pub(crate) struct Absences {
     own: MemberId,
+    /// How long an absence lasts before the first warning.
     patience: Duration,
     /// A member counts as absent once its last acknowledgement is this old.
     lately: Duration,
@@ -119,6 +121,8 @@ impl Absences {
         }
     }
 
+    /// Records why a member is absent, or with `None` that it is not. Returns the message that is due, if
+    /// any.
     fn note(&mut self, now: Instant, member: MemberId, why: Option<String>) -> Option<News> {
         let Some(why) = why else {
             return self.absent.remove(&member)?.warned_at.map(|_| News::Back(member));

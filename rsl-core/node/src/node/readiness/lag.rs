@@ -40,7 +40,7 @@ impl Lag {
         }
     }
 
-    /// Whether a decree has waited for longer than `limit`.
+    /// Whether a decree has waited for longer than `limit`, or for an unknown time (see `learned`).
     pub(crate) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
         executed < self.learned || self.waited(now, executed) > limit
     }

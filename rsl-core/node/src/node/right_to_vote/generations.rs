@@ -49,9 +49,9 @@ struct Known {
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// `own` is the generation of this directory, a counter that rises whenever the member gets the right to
-    /// vote. The next field is the highest generation that any peer remembers for this member.
+    /// The generation of this directory.
     own: u64,
+    /// The highest generation that any peer remembers for this member.
     remembered: Option<u64>,
     /// The highest generation and log position that a peer expected of this directory, and that the directory
     /// did not have.
@@ -59,10 +59,11 @@ pub(crate) struct Generations {
     /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to
     /// vote.
     began_with: Reach,
+    /// The member may have lost data, and does not vote until it has caught up.
     is_in_doubt: bool,
-    /// The other members of the configuration. `members` holds the directory generation and log position that
-    /// each of them last reported.
+    /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
+    /// What each of them has last reported.
     members: MemberMap<Known>,
     /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
     /// reports received since this replica started.
@@ -141,6 +142,8 @@ impl Generations {
     /// Compares this directory with the generation and log position that a peer remembers for this member.
     /// Returns true if the comparison reveals new data loss. `reach` is the current end of the log.
     pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
+        // A report of this process is compared with the present log. That of an earlier process is compared
+        // with the log at startup, which may have grown since.
         let (decree, reach) = match reminder.held_in_this_run {
             Some(held) => (held, reach),
             None => (reminder.held, self.began_with),

@@ -39,6 +39,7 @@ struct Write {
 /// The identity of a running replica.
 #[derive(Debug)]
 pub(crate) struct IdentityState {
+    /// The state machine that agrees on the set's identity, and checks the senders of messages.
     pub(crate) machine: SetIdentity,
     pub(crate) generations: Generations,
     /// The latest contents of the identity file.
@@ -337,11 +338,13 @@ impl IdentityState {
         Header::new(core.version(), self.record.identity.member, Decree::ZERO, 0, Ballot::EMPTY)
     }
 
+    /// Has the identity file written before the next message or log record.
     fn write_first(&mut self) {
         self.publish();
         self.is_urgent = true;
     }
 
+    /// Brings the record up to date, and hands it to `Files` for the next write. Does no I/O.
     fn publish(&mut self) {
         let checkpoints = self.files.current_checkpoint().into_iter().chain(self.saving);
         self.record.past.history = self.history.lock().to_store(checkpoints);
@@ -362,11 +365,12 @@ impl IdentityState {
     }
 
     /// Updates the identity record and the announcement after the engine has run. Called before any resulting
-    /// vote is logged or sent.
+    /// vote is logged or sent. `is_due` adds the periodic work.
     pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
         if is_due {
             self.remember_releases();
         }
+        // Record whether this member has just founded a set, or has voted.
         let (newest, number) = core.reached();
         let has_other_voting_status = self.generations.follow(core);
         let has_own_list = !self.has_other_list_for(number);
@@ -395,6 +399,8 @@ impl IdentityState {
             && has_own_list
             && number == self.configuration.number
             && past.note_vote(newest, &self.configuration, works);
+        // Update the rest of `past`. The highest ballot later reveals a run of the legacy library. It is
+        // `None` with pipelining, which excludes that library.
         let ballot =
             (!core.is_pipelining()).then(|| core.promised().id.max(past.highest_ballot.unwrap_or(0)));
         let now = (
@@ -414,12 +420,16 @@ impl IdentityState {
 
         let now = (core.is_primary(), self.files.current_checkpoint());
         let checkpoint = if now.1 != self.announced.1 || is_due { now.1 } else { None };
+        // A checkpoint beyond the end of the history was copied, so the history continues from a peer's
+        // hashes.
         let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
         if let Some(decree) = copy {
             *self.history.lock() = History::resume(decree, &self.copying);
         }
         let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
         let is_unbound = is_provisional && std::mem::replace(&mut self.bound_to, now.1) != now.1;
+        // The changes in the first branch must be durable before the next message. The others are written in
+        // the background.
         if has_founded || has_other_past || has_generation || copy.is_some() {
             self.write_first();
         } else if has_voted || is_unbound || checkpoint.is_some_and(|decree| !is_stored(decree)) {
@@ -487,6 +497,7 @@ impl IdentityState {
         Some(Action::StoreIdentity)
     }
 
+    /// Sends a status query to all peers, because the query and its answers carry the announcements.
     fn ask(&self, core: &Engine) -> Action {
         let status = core.status();
         let own = self.record.identity.member;

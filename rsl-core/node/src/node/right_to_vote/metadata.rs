@@ -59,16 +59,19 @@ impl MetadataWrite {
 /// Tracks the contents of the directory's metadata files, and the pending writes to them.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryMetadata {
+    /// The value of the last `MetadataWrite::Returning`, or the one that was found at startup.
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
     /// True if the `rsl vouch` marker file was consumed after the last directory check began. That check's
     /// result may then be stale.
     pub(crate) has_used_vouch: bool,
+    /// `MetadataWrite::Relearned` has been scheduled since startup.
     has_relearned: bool,
     /// The writes to include in the next batch.
     due: Vec<MetadataWrite>,
     /// The number of scheduled writes that are not durable yet.
     unwritten: usize,
+    /// The actions that wait for those writes. Beyond a limit, messages and observations are dropped.
     held: Vec<Action>,
     limits: Limits,
 }

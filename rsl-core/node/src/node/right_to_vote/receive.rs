@@ -81,6 +81,8 @@ struct Arrival<'a> {
 }
 
 impl Member {
+    /// Checks the sender of a message. The message then goes to the engine or to a part of the node, or is
+    /// refused.
     pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
@@ -97,6 +99,8 @@ impl Member {
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
         machine.set_asking_list(now < identity.asks_list_until);
+        // Check the sender's set, address and list of members. If its set differs, this replica may join that
+        // set in two cases: its own history was deleted, or its own identity was only provisional.
         let mut passed = machine.check(now, view(&cx.core), &from, message, announcement);
         // A member with a state on disk never switches to another set, because its store would still hold the
         // former set's state.
@@ -182,6 +186,7 @@ impl Member {
         ) {
             return self.take_parcel(cx, now, &arrival, message.clone().into(), actions);
         }
+        // Check the sender's history and directory. `held` is what this message proves to be durable there.
         if statement.is_some() {
             self.hear_history(cx, now, &arrival, statement, Vec::new());
         }
@@ -296,6 +301,8 @@ impl Member {
         differences.make_room(caller.member, &cx.members, &cx.settings.engine.limits);
         differences.hear(now, caller.member, caller.incarnation, sample);
         differences.compare(now, |decree| history.after(decree));
+        // A serving member of a later configuration speaks for a majority. If its history differs, this
+        // replica's is the wrong one.
         let speaks_for_set =
             |stated: &Statement| stated.has_majority && stated.configuration > cx.core.reached().1;
         if statement.is_some_and(speaks_for_set)
@@ -400,6 +407,7 @@ impl Member {
     ) {
         let caller = arrival.caller.filter(|caller| caller.voting_status.is_some());
         let (identity, Some(caller)) = (&self.identity, caller) else { return };
+        // If the sender belongs to this set and may have lost data, tell it what its directory must hold.
         let is_member = matches!(refusal, None | Some(Refusal::OtherHistory | Refusal::OldDirectory))
             && !cx.state.differs();
         let lacks = caller.voting_status == Some(VotingStatus::InDoubt)
@@ -409,6 +417,8 @@ impl Member {
         let mut reminder = Reminder::default();
         let has_demand = is_member && lacks && identity.generations.remind(&caller, &mut reminder);
         let mut statement = identity.statement(&cx.core, &history);
+        // Answer the hashes of the sender's history. While this set's identity is provisional, a sender with
+        // another identity gets them too, because it may adopt this one (see `yields_to`).
         let may_yield = refusal == Some(Refusal::OtherSet)
             && identity.is_provisional()
             && !cx.core.must_relearn()
@@ -526,6 +536,7 @@ impl Member {
         }
     }
 
+    /// Passes a message whose sender was not refused to the engine, unless this replica must not act on it.
     fn take_message(
         &mut self,
         cx: &mut Context,

@@ -79,6 +79,8 @@ impl Summaries {
         self.findings.iter().any(|finding| finding.subject == Subject::Requests && finding.is_unready())
     }
 
+    /// Takes from a member's summary its client address, whether it may vote, and its request for a
+    /// checkpoint.
     pub(crate) fn take(&mut self, cx: &mut Context, member: MemberId, summary: Summary) {
         let own = cx.settings.engine.member;
         let mut addresses = cx.state.client_addresses.lock();
@@ -139,6 +141,8 @@ impl Summaries {
             let is_urgent = wants_checkpoint.is_some() || self.differences.of(link.member).is_some();
             let has_news =
                 |sent: &Sent| is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT_INTERVAL;
+            // A process that has had a summary gets news only in a periodic turn, unless a checkpoint is
+            // wanted.
             if last.is_some_and(|sent| !((is_periodic || wants_checkpoint.is_some()) && has_news(sent))) {
                 continue;
             } else if now.since(silent_since) > 3 * REPEAT_INTERVAL {

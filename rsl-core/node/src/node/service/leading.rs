@@ -25,6 +25,7 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Leading {
     /// The version of the service that all members support, if that is higher than the set's current version.
     higher_version: Option<u32>,
+    /// The earliest time for the next request to raise the version.
     version_at: Instant,
     /// The decree of the agreed digest that all members must match before the set's version is raised.
     to_reproduce: Option<Decree>,
@@ -41,6 +42,7 @@ pub(super) struct Leading {
     checks_after: Option<Decree>,
     /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
+    /// The earliest time for the next routine request for a digest (a *check*).
     check_at: Instant,
     /// Some member needs a digest to be taken after this decree.
     awaited_after: Option<Decree>,
@@ -60,7 +62,8 @@ fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
     cx.members.nodes.iter().map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
 }
 
-/// Whether the sender needs a digest only to become ready. An operator waits for that of a chosen state.
+/// Whether the sender needs a digest only to become ready. A chosen state is excluded, because an operator
+/// waits for its digest.
 fn awaits_check(report: &ServiceReport) -> bool {
     report.checked == Some(Checked::Unchecked)
         && report.state.as_ref().is_some_and(|state| state.is_sound && !state.is_chosen)
@@ -84,6 +87,8 @@ impl Service {
         shared.has_earlier_release.store(missing & Announcement::NAMED_POSITIONS != 0, Ordering::Relaxed);
     }
 
+    /// Decides from the members' reports which internal requests are due: a record for the log, a higher
+    /// version, and a digest. `submit_own_requests` submits them.
     pub(super) fn watch_versions(&mut self, cx: &Context, peers: Peers<'_>) {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get() else { return };
@@ -105,6 +110,8 @@ impl Service {
             .then(|| self.due_record(cx, &applied))
             .flatten();
         let reports = || others(cx).filter_map(|member| self.report_of(member));
+        // The version rises once all members run a newer build, and have matched the newest digest that the
+        // log had at that moment.
         let to_reproduce = (are_all_known && lowest > applied.rules.version)
             .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
         let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
@@ -121,6 +128,7 @@ impl Service {
         // A store that has just started does not know how long a digest takes. In a crash loop, it would keep
         // all members busy with digests.
         let defers_starts = cx.state.stored.is_on() && !self.schedule.has_lasted(MIN_DIGEST_PAUSE);
+        // The highest decree after which a member wants a digest that has not been requested yet.
         let after = reports()
             .filter(|report| !(defers_starts && awaits_check(report)))
             .filter_map(|report| report.wants_digest_after)
@@ -135,6 +143,8 @@ impl Service {
         leading.higher_version =
             (to_reproduce.is_some() && is_reproduced && do_all_count && !has_verdict).then_some(lowest);
         leading.checks_after.take_if(|before| *before != applied.ended_check);
+        // A routine digest needs a reason, and a pause after the last one. The pause is shorter while a
+        // member waits to become ready.
         let is_awaited = leading.has_new_process || is_any_unchecked;
         let is_wanted = is_awaited
             || applied.has_new_commands

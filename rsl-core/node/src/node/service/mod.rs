@@ -214,6 +214,7 @@ impl Service {
         });
         let readable_through = state.readable_through;
         report.digest_took = report.digest_took.map(|took| took.min(MAX_DIGEST_TIME));
+        // Ignore a report that is larger than any that a member sends.
         let is_bounded = state.digests.is_empty()
             && report.answers.len() <= MAX_CHECKSUMS
             && report.command_checksums.len() <= SAMPLE_PARTS + 2
@@ -287,6 +288,7 @@ impl Service {
         restart
     }
 
+    /// Reads the wall clock, drops the expired reports, and updates `connected` and `present`.
     fn find_present(&mut self, cx: &Context, peers: Peers<'_>, now: Instant, environment: &dyn Environment) {
         let members = &cx.members;
         let links = peers.links;
@@ -338,6 +340,8 @@ impl Service {
             };
             let wants_answer =
                 !self.heard.get(&member).is_some_and(is_recent) || cx.state.service.clock.lock().is_none();
+            // Whether the last report still suffices. Digests and the results of checks are sent at once, and
+            // other news only in a periodic turn.
             let has_had_it = |sent: &Sent| {
                 let has_changed = sent.decree != decree
                     || sent.clock.distance(clock) > MAX_CLOCK_JUMP
@@ -405,6 +409,7 @@ impl Service {
         report.failed_proof = shared.failed_save.lock().as_ref().map(shortened);
         report.failed_digest = applied.failed_digest.as_ref().map(shortened);
         report.checked = Some(checked(cx, &applied));
+        // Without a state, or with another log, there are no answers or digests worth comparing.
         if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }

@@ -30,6 +30,7 @@ pub(super) struct Repairing {
     counts: bool,
     /// True while this replica is primary although the application has no state.
     leads: bool,
+    /// True once this replica has proposed the skip in its present term.
     has_proposed: bool,
     /// True while execution holds back newly fetched entries, because a later entry may order one of their
     /// commands to be skipped.
@@ -57,6 +58,7 @@ impl Repairing {
 }
 
 impl Service {
+    /// Whether this replica leads only to propose a skip, which is hidden from the application.
     pub(crate) const fn leads_untold(&self) -> bool {
         self.repairing.leads
     }
@@ -302,6 +304,7 @@ impl Service {
         {
             repairing.asked_after = skipped;
         }
+        // A repair ends when the skip is committed, or when a state has arrived.
         match repairs.pending {
             Some(Repair::Skip { position, .. }) if lacks_state && repairs.skips.contains(&position) => {
                 tracing::warn!("the members have agreed to skip the command at position {position}");
@@ -332,6 +335,7 @@ impl Service {
         {
             cx.reports.tell_repair(now, &waits_for);
         }
+        // No checkpoint was copied, but this is the reason for which the driver restarts a replica.
         restarts.then_some(StopReason::CheckpointCopied)
     }
 }

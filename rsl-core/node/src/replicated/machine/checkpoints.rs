@@ -58,6 +58,7 @@ impl<A: Application> Core<A> {
         service.attach(self.traits);
         *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
         let load = |state: &mut State<A>| state.load(from, position, version, host);
+        // A service that verifies its checkpoints has memory for two states. A store is loaded in place.
         let (clients, mut state) = match &self.create {
             Some(create) if service.checks().proves_checkpoints => self.load_beside(&**create, load)?,
             Some(create) => self.load_instead(&**create, load)?,

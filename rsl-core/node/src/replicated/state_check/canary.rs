@@ -12,8 +12,8 @@ use rsl_core_protocol::wire::Checksum;
 use super::proof::caught;
 use crate::replicated::Application;
 
-/// The first state object, which is kept to detect shared data, is never dropped if it saves fewer bytes than
-/// this. Such an object costs little memory, and can still detect data that becomes shared later.
+/// A canary that saves fewer bytes than this is never dropped. It costs little memory, and can still detect
+/// data that becomes shared later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of the bytes that a state object's `save` writes.
@@ -23,6 +23,7 @@ struct Contents {
     sum: u64,
 }
 
+/// A writer that computes `Contents`. It fails after `limit` bytes, to cut the save of a large state short.
 struct Measuring {
     length: usize,
     limit: usize,
@@ -59,6 +60,7 @@ impl Contents {
 /// has created. That object never loads a checkpoint or applies a command, so any change in it must come from
 /// shared data.
 pub(crate) struct Canary<A> {
+    /// What the canary saved before any other object existed.
     empty: Contents,
     stage: Stage<A>,
 }
@@ -67,6 +69,7 @@ enum Stage<A> {
     /// The first state object is still in use as the live state. Holds the digest of an empty state if that
     /// object may later be dropped, and `None` if it must be kept to detect shared data.
     Live(Option<u64>),
+    /// A load has replaced the first object, which is now only watched. The digest is that of `Live`.
     Kept(A, Option<u64>),
     /// The first state object was dropped, because it stayed unchanged when the live state changed. Each
     /// checkpoint verification now checks a fresh object for shared data instead.

@@ -82,6 +82,7 @@ impl Service {
         let Some(kind) = shared.digest_kind() else { return };
         let is_like_own = |report| digest_kind(report).is_some_and(|other| kind.is_like(other));
         let can_judge = |report| is_like_own(report) && is_sound(report);
+        // This state can be checked if a majority, with this member, computes digests in the same way.
         let can_be_judged = cx.members.has_majority(|member| {
             member == cx.settings.engine.member || self.report_of(member).is_some_and(can_judge)
         });
@@ -110,6 +111,7 @@ impl Service {
         applied.is_incomparable = is_mixed;
         applied.owes_first_checkpoint = is_first_needed;
         checking.has_joined = applied.joined_at.is_some();
+        // Limit the time for which a copy of this state waits for the check.
         if applied.checked().counts() || cx.state.progress.lacks_state() {
             checking.waits_since = None;
         } else {

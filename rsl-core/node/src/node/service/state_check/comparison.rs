@@ -98,6 +98,7 @@ impl Comparison {
         let mut found = Vec::new();
         let known = std::mem::take(&mut self.states);
         for (&member, report) in reports {
+            // The decrees at which both have a digest, newest first.
             let common = digests
                 .iter()
                 .rev()

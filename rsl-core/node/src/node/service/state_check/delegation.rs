@@ -114,6 +114,7 @@ impl Service {
         let newest_own = applied.digests.back().map(|(decree, _)| *decree);
         self.delegation.ordered_after.take_if(|after| newest_own > Some(*after));
         let needs_own = self.needs_own_digest(cx, &applied);
+        // Find out whether the other voters can still agree without this member, and how long they take.
         let delegates = self.delegates(cx);
         let unrecorded = applied.unrecorded();
         let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
@@ -132,6 +133,7 @@ impl Service {
         if delegation.last.map(|(decree, _)| decree) != applied.delegated {
             delegation.last = applied.delegated.map(|decree| (decree, now));
         }
+        // Each new digest in the log restarts the wait.
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
         // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter

@@ -28,12 +28,14 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Judging {
+    /// The earliest time at which a renewed choice asks for another digest.
     asks_again_at: Instant,
     /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at
     /// which that choice expires, and the decree after which a digest is needed.
     choice: Option<(Instant, Decree)>,
     /// Whether the state contradicts a digest in the log, as last reported to the engine.
     is_refuted: bool,
+    /// Like `is_refuted`, but also true if the state only differs from that of an older build.
     has_verdict: bool,
 }
 
@@ -44,6 +46,7 @@ impl Judging {
 }
 
 impl Service {
+    /// Starts or renews the operator's choice of this member's state. The error says why it cannot be chosen.
     pub(in crate::node::service) fn choose_state(
         &mut self,
         cx: &Context,
@@ -113,6 +116,7 @@ impl Service {
         if self.lacks_checkpoint(cx, to_save) {
             cx.events.push(Event::SaveCheckpoint(to_save));
         }
+        // If the state contradicts the digest of the chosen member, copy that member's state.
         let overruled =
             verdict.map(|verdict| verdict.record).filter(|record| record.basis == Basis::Operator);
         if let Some(source) = overruled.and_then(|record| self.chosen_source(cx, record.decree)) {
