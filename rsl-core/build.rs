@@ -12,20 +12,20 @@ fn git(arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }
 
-/// Cargo records it in a packaged crate.
+/// The commit that Cargo has recorded in a packaged crate.
 fn of_package() -> Option<String> {
     let text = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     Some(text.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
 }
 
 fn of_checkout() -> Option<String> {
-    // Each commit would compile the library again, with all its tests.
+    // Other profiles get no commit, or each new commit would recompile the library and all its tests.
     if std::env::var("PROFILE").ok()? != "release" {
         return None;
     }
     // A copy inside another repository must not take that one's commit.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "rsl-core/")?;
-    // Cargo would build again each time for a file that does not exist.
+    // The reflog changes whenever HEAD moves. Watch it only if it exists, or Cargo would rebuild every time.
     let moves = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|path| Path::new(path).exists());
     moves.into_iter().for_each(|path| println!("cargo::rerun-if-changed={path}"));
     git(&["rev-parse", "HEAD"])

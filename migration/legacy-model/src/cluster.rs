@@ -51,8 +51,11 @@ impl Member {
 pub(super) struct Cluster {
     now: Instant,
     pub(super) members: Vec<Member>,
+    /// The messages in flight: sender, receiver, the connection's direction at the receiver, and message.
     wire: VecDeque<(usize, usize, Direction, Message)>,
+    /// The pending fetches of votes: learner, id, source, and first decree.
     fetches: VecDeque<(usize, FetchId, usize, Decree)>,
+    /// The member that is cut off from all others.
     pub(super) cut: Option<usize>,
     /// The (sender, receiver) pairs whose messages are lost.
     pub(super) blocked: BTreeSet<(usize, usize)>,
@@ -283,6 +286,7 @@ impl Cluster {
             if !self.reaches(from, to) {
                 continue;
             }
+            // The id encodes the sender, so that `perform` can route an answer.
             let connection = ConnectionId(from as u64 * 2 + u64::from(direction == Direction::Outbound));
             let from = Origin { connection, direction, address: address(from) };
             self.members[to].inbox.push(Event::Message { from, message });

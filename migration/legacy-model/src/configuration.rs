@@ -7,12 +7,13 @@ use rsl_core_protocol::types::{Configuration, Decree, MemberSet};
 use rsl_core_protocol::wire::{Bootstrap, Header, Message};
 
 impl LegacyModel {
-    /// [PROTO-161]
+    /// Whether the replica has accepted anything beyond the placeholder vote of a bootstrap [PROTO-161].
     pub(super) fn is_bootstrapped(&self) -> bool {
         self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1)
     }
 
-    /// [PROTO-160]
+    /// Remembers the members of a Bootstrap call or message for `check_bootstrap`, unless they differ from
+    /// members that are already known [PROTO-160].
     pub(super) fn stage(&mut self, members: &MemberSet) -> BootstrapResult {
         if members.verify(self.version).is_err() {
             return BootstrapResult::InvalidParameter;
@@ -50,7 +51,8 @@ impl LegacyModel {
         self.send_all(Message::Bootstrap(Bootstrap { header, members: members.clone() }));
     }
 
-    /// [PROTO-162]
+    /// Saves the staged members as the first configuration. An inactive replica that is a member of its
+    /// configuration starts initializing [PROTO-162].
     pub(super) fn check_bootstrap(&mut self) {
         if self.configuration.number == 0
             && let Some(members) = self.staged.take()

@@ -15,7 +15,7 @@ impl LegacyModel {
     pub(super) fn has_executed(&mut self, decree: Decree, save_state: bool) {
         self.executed = self.executed.max(decree);
         if save_state {
-            // [XFER-35]
+            // The application asks for a checkpoint, and its executor waits at this decree [XFER-35].
             self.pending_save = Some((decree, true));
             if self.allow_save {
                 self.save_wanted_behind = Some(decree);
@@ -42,7 +42,7 @@ impl LegacyModel {
             return;
         }
         let at = self.save_wanted_behind.unwrap_or(self.passed);
-        // The vote after `at` is the head of the execution queue, or A if the queue is empty.
+        // The vote after `at` is the head of the execution queue, or the accepted vote if the queue is empty.
         let next_vote = if self.passed > at {
             None
         } else if self.accepted.decree().follows(at) {
@@ -81,7 +81,8 @@ impl LegacyModel {
         }
     }
 
-    /// [XFER-41] [XFER-42]
+    /// Records a saved or copied checkpoint, schedules the next one, and drops the logs that it covers
+    /// [XFER-41] [XFER-42].
     pub(super) fn checkpoint_done(&mut self, decree: Decree, size: u64) {
         if decree > self.checkpoint.0 {
             self.checkpoint = (decree, size);

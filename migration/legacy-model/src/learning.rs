@@ -19,8 +19,8 @@ pub(super) struct Reply {
 /// What happens when a transfer ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LearnThen {
-    /// After learning: SEC on success, else INIT [XFER-11]. After a copy: exit on success, else
-    /// INIT [XFER-10].
+    /// After learning, the replica becomes a secondary if it has caught up [XFER-11]. After a successful
+    /// copy, it exits. Otherwise it starts a new status round [XFER-10].
     Go,
     /// For a transfer started by a Join. The result of learning is ignored, and a successful copy
     /// exits [PROTO-152].
@@ -34,11 +34,13 @@ pub(super) struct Transfer {
     then: LearnThen,
     /// `last`: the position that the next record in the stream must follow.
     last: Option<Position>,
+    /// The first decree in the vote cache. Learning has caught up when it reaches that decree.
     need: Option<Decree>,
 }
 
 impl LegacyModel {
-    /// [XFER-9]
+    /// Handles a StatusResponse. It may start the copy of a wanted checkpoint, show that this replica is one
+    /// decree behind, or count towards the status round [XFER-9].
     pub(super) fn status_reply(&mut self, status: &StatusResponse) {
         let Some(peer) = self.peers.get(&status.header.member) else { return };
         let from = SocketAddrV4::new(peer.ip(), peer.node.effective_learn_port());
@@ -67,12 +69,13 @@ impl LegacyModel {
         }
     }
 
-    /// [XFER-10]
+    /// Chooses between learning, an election and a copy, once a majority has replied [XFER-10].
     fn decide_round(&mut self) {
         let here = self.at();
         let served = |reply: &&Reply| reply.status.log.min_decree_in_log <= here.decree;
         let replies: Vec<Reply> = self.replies.values().copied().collect();
         let head = self.head_of_cache().filter(|head| *head > here.decree);
+        // Prefer a peer whose log closes the gap up to the cached votes.
         if let Some(head) = head {
             let before = Position::new(head.previous(), here.ballot);
             let ahead: Vec<_> = replies.iter().filter(served).filter(|r| r.is_ahead_of(&before)).collect();
@@ -86,7 +89,7 @@ impl LegacyModel {
             return self.learn(source.from, LearnThen::Go);
         }
         if ahead.is_empty() {
-            // [PROTO-117]
+            // An unset election timer counts from the last vote that any peer has received [PROTO-117].
             if self.election_at.is_none() {
                 let ages = replies.iter().map(|r| u64::try_from(r.status.last_received_ago).unwrap_or(0));
                 let youngest = std::time::Duration::from_millis(ages.min().unwrap_or(0));
@@ -94,6 +97,7 @@ impl LegacyModel {
             }
             return self.maybe_elect();
         }
+        // Peers are ahead, but their logs do not reach back far enough.
         let copies: Vec<_> =
             replies.iter().filter(|r| r.status.log.checkpointed_decree >= here.decree).collect();
         if let Some(source) = self.prng.choose(&copies) {
@@ -158,7 +162,8 @@ impl LegacyModel {
         self.transfer = Some(transfer);
     }
 
-    /// Processes one record of the stream. Returns the result of LEARN if this record ends it.
+    /// Processes one record of the stream. If it ends the learning, returns whether the replica has caught
+    /// up.
     fn learn_record(&mut self, transfer: &mut Transfer, record: Record) -> Option<bool> {
         if record.header().configuration != self.configuration.number {
             return Some(false);
@@ -192,7 +197,8 @@ impl LegacyModel {
             return None;
         }
         if !position.is_next(&self.at()) {
-            // Log the synthetic vote [XFER-16], in a separate append [HARD-377].
+            // The vote raises both the decree and the ballot. So first log a synthetic copy of it under the
+            // old ballot, in a separate append [XFER-16] [HARD-377].
             let header = Header { ballot: self.accepted.ballot(), payload: 0, ..*vote.header() };
             let content = VoteContent {
                 cookie: vote.cookie().clone(),
@@ -207,6 +213,7 @@ impl LegacyModel {
             self.accept(filler, None);
         }
         self.accept(vote, None);
+        // The cache may have changed during the fetch, so a reached goal is checked again.
         if transfer.need.is_none_or(|need| need <= position.decree) {
             transfer.need = self.head_of_cache();
             if transfer.need.is_some_and(|need| need <= position.decree) {

@@ -190,6 +190,7 @@ pub struct LegacyModel {
 
     /// The members from a Bootstrap call or message, not yet persisted.
     staged: Option<MemberSet>,
+    /// The checkpoint with the bootstrapped members is being written.
     persisting: bool,
     bootstrap: Option<BootstrapCall>,
 
@@ -207,9 +208,11 @@ pub struct LegacyModel {
     transfer: Option<Transfer>,
     /// The current step of the turn in progress.
     step: Step,
+    /// The votes that this turn has taken from the cache and not yet processed.
     batch: VecDeque<Cached>,
     accepted_in_batch: bool,
     last_turn: Option<Instant>,
+    /// A message has arrived, so the next turn does not wait for `POLL`.
     wake: bool,
     /// Heartbeats come from a separate thread [HARD-344].
     independent_heartbeat: bool,

@@ -55,7 +55,8 @@ fn first_decree(file: &LogFileInfo) -> Decree {
 }
 
 impl LegacyModel {
-    /// [XFER-28]
+    /// The name of the log file that this vote begins, if the current file is full or a checkpoint is due
+    /// [XFER-28].
     pub(super) fn new_log_for(&mut self, vote: &Vote) -> Option<Decree> {
         if !vote.decree().follows(self.accepted.decree()) {
             return None;
@@ -71,7 +72,8 @@ impl LegacyModel {
         Some(vote.decree())
     }
 
-    /// [XFER-29]
+    /// Plans a checkpoint at the start of the newest log, if none reaches that far. A primary with peers
+    /// copies it from one of them, and any other replica saves it [XFER-29].
     pub(super) fn log_has_grown(&mut self) {
         let Some(first) = self.logs.files.last().map(first_decree) else { return };
         let nothing_planned = self.pending_save.is_none() && self.wanted_copy.is_none();

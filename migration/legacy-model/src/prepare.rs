@@ -9,7 +9,8 @@ use rsl_core_protocol::engine::{Destination, Origin, Question, Role};
 use rsl_core_protocol::wire::{Header, Message, Prepare, PrepareAccepted, PrimaryCookie};
 
 impl LegacyModel {
-    /// [PROTO-87..91]
+    /// Handles a Prepare: rejects a stale one, or logs the promise and asks the application whether to answer
+    /// [PROTO-87..91].
     pub(super) fn prepare(&mut self, from: Origin, prepare: Prepare) {
         if self.relinquishing {
             return;
@@ -44,7 +45,8 @@ impl LegacyModel {
         if decree > self.accepted.decree() { self.init() } else { self.secondary() }
     }
 
-    /// [PROTO-92]
+    /// Handles a refusal. A higher decree starts a status round, and a higher ballot is logged as a promise
+    /// [PROTO-92].
     pub(super) fn not_accepted(&mut self, header: &Header) {
         if header.position().is_lower(&self.at()) || self.role == Role::Initializing {
             return;
@@ -59,7 +61,8 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-94]
+    /// Counts a promise and keeps the freshest vote. With a majority, the candidate becomes primary
+    /// [PROTO-94].
     pub(super) fn prepare_accepted(&mut self, promise: PrepareAccepted) {
         let PrepareAccepted { header, vote } = promise;
         if self.role != Role::Preparing || header.position() != self.at_promise() {
@@ -86,7 +89,9 @@ impl LegacyModel {
         self.resend(&message, interval, Duration::ZERO, false);
     }
 
-    /// [PROTO-106]
+    /// Resends to the peers that have not answered and have nothing queued. `disconnected` is the retry
+    /// interval for a peer without a connection, and `age` is the time since the vote was proposed
+    /// [PROTO-106].
     pub(super) fn resend(&mut self, message: &Message, disconnected: Duration, age: Duration, is_vote: bool) {
         let mut to = Vec::new();
         for (id, peer) in &self.peers {

@@ -75,7 +75,7 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-97..99]
+    /// Adds a request to the last queued vote if it may share that vote, or else to a new one [PROTO-97..99].
     fn replicate(&mut self, request: Request) {
         let Request { payload, token, exclusive, last_decree } = request;
         let reason = match (self.is_primary, self.shutting_down) {
@@ -104,7 +104,7 @@ impl LegacyModel {
         self.shutting_down |= last_decree;
     }
 
-    /// [PROTO-103]
+    /// Counts an answer to the outstanding vote, and commits the vote with a majority [PROTO-103].
     pub(super) fn vote_accepted(&mut self, header: &Header) {
         if self.role != Role::Primary {
             return;
@@ -136,8 +136,8 @@ impl LegacyModel {
             }
             self.decide(&vote);
         } else if vote.relinquish() {
-            // O is cleared before the aborts, so requests batched into that vote are neither
-            // executed nor aborted [HARD-319].
+            // The outstanding vote is cleared before the aborts, so its requests are neither executed nor
+            // aborted [HARD-319].
             self.outstanding = None;
             self.shut_down(StopReason::Relinquished);
         } else {
@@ -146,7 +146,7 @@ impl LegacyModel {
         }
     }
 
-    /// Proposes the next vote in SQ, if there is one [PROTO-102].
+    /// Proposes the next queued vote, if there is one [PROTO-102].
     pub(super) fn propose_next(&mut self) {
         if let Some(proposal) = self.queue.pop_front() {
             self.propose(proposal);
@@ -186,7 +186,7 @@ impl LegacyModel {
         self.resend(&message, interval, age, true);
     }
 
-    /// Aborts the requests in O, then those in SQ [PROTO-131] [PROTO-168].
+    /// Aborts the requests of the outstanding vote, then the queued ones [PROTO-131] [PROTO-168].
     pub(super) fn abort_all(&mut self, reason: AbortReason) {
         if let Some(outstanding) = self.outstanding.take() {
             if (outstanding.vote.request_count() as usize) > outstanding.tokens.len() {

@@ -10,7 +10,7 @@ use rsl_core_protocol::types::{Ballot, Configuration, Decree, Instant, Position}
 use rsl_core_protocol::wire::{Header, Message, Prepare, Vote, VoteContent};
 
 impl LegacyModel {
-    /// INIT [PROTO-60]
+    /// INIT: starts a status round [PROTO-60].
     pub(super) fn init(&mut self) {
         self.role = Role::Initializing;
         self.answered.clear();
@@ -38,13 +38,13 @@ impl LegacyModel {
         self.action_at = None;
     }
 
-    /// ELECT? [PROTO-62] [PROTO-121]. If it asks the application, it continues in
-    /// [`may_lead`](Self::may_lead).
+    /// ELECT?: becomes a secondary, unless an election is due and possible. In that case it asks the
+    /// application, and continues in [`may_lead`](Self::may_lead) [PROTO-62] [PROTO-121].
     pub(super) fn maybe_elect(&mut self) {
         let due = self.election_at.is_some_and(|at| self.now >= at);
         if due || self.promised.member == self.settings.member || self.force {
             if !self.saving {
-                // [XFER-40]
+                // An election cancels a pending save, unless the application asked for it [XFER-40].
                 if self.pending_save.is_some_and(|(_, by_application)| !by_application) {
                     self.pending_save = None;
                 }
@@ -74,7 +74,7 @@ impl LegacyModel {
         self.emit(Effect::Ask { question, ask });
     }
 
-    /// PREP [PROTO-63] [PROTO-8]
+    /// PREP: starts an election with a ballot above those promised and seen [PROTO-63] [PROTO-8].
     fn start_preparing(&mut self) {
         self.role = Role::Preparing;
         let own = |above: Ballot, model: &Self| {
@@ -101,7 +101,7 @@ impl LegacyModel {
         }
     }
 
-    /// PRIM [PROTO-64]
+    /// PRIM: becomes primary, and proposes the freshest vote of the election again [PROTO-64].
     pub(super) fn become_primary(&mut self) {
         self.transitioning = true;
         self.emit(Effect::Apply(Apply::Hold(true)));
@@ -135,7 +135,7 @@ impl LegacyModel {
         });
     }
 
-    /// PROPOSE [PROTO-65]
+    /// PROPOSE: logs and sends a vote. A sole member commits it at once [PROTO-65].
     pub(super) fn propose(&mut self, proposal: Proposal) {
         if self.promised.member != self.settings.member || self.outstanding.is_some() {
             return self.dies("proposing under a foreign ballot [HARD-333]");
@@ -147,6 +147,7 @@ impl LegacyModel {
             return;
         }
         let decree = self.accepted.decree();
+        // The first vote of a ballot repeats the accepted decree.
         let decree = if self.promised == self.accepted.ballot() { decree.next() } else { decree };
         let header = Header { version: proposal.version, ballot: self.promised, ..self.header(decree) };
         let Proposal { content, tokens, change, .. } = proposal;
@@ -178,7 +179,7 @@ impl LegacyModel {
         }
     }
 
-    /// ACCEPT [PROTO-66]
+    /// ACCEPT: logs another member's vote. A new decree proves that the previous one is chosen [PROTO-66].
     pub(super) fn accept(&mut self, vote: Vote, received: Option<Instant>) {
         let next = vote.position().is_next(&self.at());
         if !next || vote.header().configuration != self.configuration.number {
@@ -234,7 +235,7 @@ impl LegacyModel {
         self.out.push(Effect::Append { seq: self.appended, record, new_log });
     }
 
-    /// RAISE [PROTO-69]
+    /// RAISE: raises the promise, and postpones this replica's own election [PROTO-69].
     fn raise(&mut self, ballot: Ballot) {
         if ballot <= self.promised {
             return;
@@ -250,7 +251,7 @@ impl LegacyModel {
         self.election_at = self.election_at.map(|at| at.max(earliest));
     }
 
-    /// PASS(A) [PROTO-70]; the cookies are those of O if A is that vote.
+    /// PASS: commits the accepted vote, with its cookies if it is also the outstanding vote [PROTO-70].
     pub(super) fn pass(&mut self) {
         let at = self.at();
         let (mut tokens, mut change) = (Vec::new(), None);
@@ -264,7 +265,7 @@ impl LegacyModel {
         self.pass_with(self.accepted.clone(), tokens, change);
     }
 
-    /// [PROTO-134] [PROTO-43]
+    /// Queues a chosen vote for execution, and adopts its version if that is higher [PROTO-134] [PROTO-43].
     pub(super) fn pass_with(&mut self, vote: Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let version = vote.version();
         if vote.decree() != self.passed {
@@ -274,7 +275,7 @@ impl LegacyModel {
         self.version = self.version.max(version);
     }
 
-    /// DECIDE [PROTO-71]
+    /// DECIDE: announces that a reconfiguration is chosen [PROTO-71].
     pub(super) fn decide(&mut self, vote: &Vote) {
         let header = Header { ballot: vote.ballot(), ..self.header(vote.decree()) };
         let Some(Message::ReconfigurationDecision(header)) =
@@ -287,7 +288,7 @@ impl LegacyModel {
         self.log_decision(header);
     }
 
-    /// LOGD [PROTO-72]
+    /// LOGD: logs the Decision for the accepted vote, and switches to its configuration [PROTO-72].
     pub(super) fn log_decision(&mut self, header: Header) {
         if header.position() != self.at() {
             return;
@@ -332,9 +333,9 @@ impl LegacyModel {
         }
     }
 
-    /// Sets A to the unlogged empty vote at the configuration's first decree. After a
-    /// reconfiguration the vote has configuration number 0 and no checksum [WIRE-92]. At bootstrap
-    /// it has a checksum, which the checkpoint needs.
+    /// Sets the accepted vote to an unlogged empty vote at the configuration's first decree. After a
+    /// reconfiguration the vote has configuration number 0 and no checksum [WIRE-92]. At bootstrap it has a
+    /// checksum, which the checkpoint needs. Returns false if the model has crashed.
     pub(super) fn set_placeholder(&mut self, configuration: u32) -> bool {
         let header = Header { configuration, ..self.header(self.configuration.initial_decree) };
         let vote = Vote::new(header, &VoteContent::default()).ok();
@@ -365,7 +366,8 @@ impl LegacyModel {
         self.action_at = None;
     }
 
-    /// DEFUNCT [PROTO-75]
+    /// DEFUNCT: records that the configurations up to `number` are retired. A replica that is still active in
+    /// one of them starts a status round instead [PROTO-75].
     pub(super) fn note_defunct(&mut self, number: u32) {
         if number <= self.defunct {
             return;
@@ -382,7 +384,7 @@ impl LegacyModel {
         self.note_defunct(number);
     }
 
-    /// Sends NotAccepted(A.d, P).
+    /// Sends NotAccepted with the accepted decree and the promised ballot.
     pub(super) fn refuse(&mut self, from: rsl_core_protocol::engine::Origin, payload: u64) {
         let Position { decree, ballot } = self.at_promise();
         let header = Header { ballot, payload, ..self.header(decree) };

@@ -7,7 +7,7 @@ use rsl_core_protocol::engine::{AppendSeq, Destination, Direction, Effect, Input
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Header, Join, LogRange, Message, StatusResponse, Vote};
 
-/// A vote in VC.
+/// A vote in the vote cache.
 #[derive(Clone, Debug)]
 pub(super) struct Cached {
     pub(super) from: Origin,
@@ -15,7 +15,7 @@ pub(super) struct Cached {
     pub(super) vote: Vote,
 }
 
-/// A message in MQ.
+/// Any other message that waits for a turn.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) from: Origin,
@@ -134,7 +134,8 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-56]
+    /// Whether a message comes from a peer in this replica's configuration, and may be handled. A sender in a
+    /// retired configuration is told so, and one in a later configuration is asked for a Join [PROTO-56].
     pub(super) fn verify(&mut self, from: Origin, header: &Header) -> bool {
         if header.configuration <= self.defunct {
             self.send_defunct(from);
@@ -226,7 +227,8 @@ impl LegacyModel {
         })
     }
 
-    /// [PROTO-152]
+    /// Catches up from a member of a later configuration: from its log if possible, or else from its
+    /// checkpoint [PROTO-152].
     fn join(&mut self, from: Origin, join: &Join) {
         let number = join.header.configuration;
         if number <= self.configuration.number {

@@ -177,11 +177,13 @@ impl Restart {
         files: &mut F,
     ) -> Result<(), Stop<F::Error>> {
         let loaded = self.load(checkpoints, logs, files)?;
+        // Replay from the log that holds the first decree after the checkpoint.
         let first = logs.iter().rposition(|&log| log <= self.state.executed + 1).unwrap_or(logs.len());
         for &log in &logs[first..] {
             self.state.logs.push(LogRange::default());
             files.replay(log, self)?;
         }
+        // Begin a new log if the checkpoint is ahead of all logs, or the directory is new.
         match loaded {
             Some(loaded) if loaded.next.decree > self.state.accepted.decree => {
                 self.begin_log(loaded.next, loaded.next_len, files)?
@@ -247,9 +249,9 @@ impl Restart {
         files.begin_log(decree, has_votes)
     }
 
-    /// Replays a record that takes `bytes` in its log, and `said` bytes by the length of its decoded message.
-    /// Returns false if it is skipped. If the state's `executed` advances, the application executes the vote
-    /// that was accepted before.
+    /// Replays a record. `bytes` is its size in the log, and `said` the size that its decoded message
+    /// implies. Returns false if it is skipped. If the state's `executed` advances, the caller must execute
+    /// the previously accepted vote.
     ///
     /// # Errors
     /// When an assertion of legacy fails.
@@ -267,6 +269,8 @@ impl Restart {
         }
         let State { executed, promised, .. } = self.state;
         if decree.0 <= executed {
+            // The state already covers this record. Legacy asserts that the promise covers its ballot too,
+            // except for a Prepare at the last executed decree whose ballot id is one higher.
             let one_above =
                 kind == Kind::Prepare && decree.0 == executed && promised.id.wrapping_add(1) == ballot.id;
             if promised != Ballot::EMPTY && promised < ballot && !one_above {

@@ -150,7 +150,7 @@ impl Files for Replica<'_> {
                         return Err(died("the decrees of a log wrap around [HARD-375]"));
                     }
                 }
-                // HARD-33
+                // Legacy does not take a partial page for a torn tail [HARD-33].
                 Ok(Step::End(end)) if matches!(end.tail, Tail::PartialPage { .. }) => {
                     return Err(failed(&path, RestoreReason::PartialPage));
                 }
@@ -211,8 +211,8 @@ impl Replica<'_> {
         Ok(())
     }
 
-    /// Executes `acc`, after which the configuration has this number. Returns whether the application
-    /// requests a checkpoint.
+    /// Executes the accepted vote, after which the configuration has this number. Returns whether the
+    /// application requests a checkpoint.
     fn execute(&mut self, number: u32) -> bool {
         let save = self.target.execute(&self.accepted);
         if let Some(members) = self.accepted.reconfiguration() {
@@ -226,7 +226,7 @@ impl Replica<'_> {
         save
     }
 
-    /// [XFER-46]
+    /// Saves a checkpoint that the application requests during the replay [XFER-46].
     fn save(&mut self, next_vote: &Vote, promised: Ballot) -> Result<(), NoStart> {
         match self.try_save(next_vote, promised) {
             Ok(Some(info)) => {
@@ -299,7 +299,8 @@ impl Replica<'_> {
         Ok(Restored { recovered, log, notes: Vec::new(), saving_refused: self.saving_refused })
     }
 
-    /// [STOR-25]
+    /// How much later the newest log was modified than the checkpoint, or than the first replayed log if
+    /// there is no checkpoint [STOR-25].
     fn checkpoint_lag(&self) -> Duration {
         let modified = |name: FileName| {
             let name = name.to_string();

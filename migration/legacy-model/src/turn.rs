@@ -13,7 +13,7 @@ pub(super) enum Step {
     Idle,
     Bootstrap,
     Votes,
-    /// The number of messages in MQ left for this turn.
+    /// The number of queued messages left for this turn.
     Messages(usize),
     Roles,
     Timers,
@@ -96,7 +96,8 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-102] [PROTO-127] [PROTO-128]
+    /// Notifies the application of a new role. A primary without an outstanding vote proposes the next one
+    /// [PROTO-102] [PROTO-127] [PROTO-128].
     fn roles(&mut self) {
         if self.role == Role::Primary {
             if self.outstanding.is_some() {
@@ -104,8 +105,8 @@ impl LegacyModel {
             }
             if !self.is_primary {
                 self.is_primary = true;
-                // The recovery decree A.d is queued for execution before these notifications
-                // [PROTO-130].
+                // The vote that the election proposed again is queued for execution before these
+                // notifications [PROTO-130].
                 self.emit(Effect::Apply(Apply::Status { is_primary: true }));
                 self.emit(Effect::Apply(Apply::PrimaryRecovered));
             }
@@ -201,7 +202,7 @@ impl LegacyModel {
         timers.into_iter().flatten().min()
     }
 
-    /// [PROTO-150]
+    /// Sends Join periodically, until the previous configuration is known to be retired [PROTO-150].
     fn send_joins(&mut self) {
         if self.configuration.number <= self.defunct.saturating_add(1) {
             return;

@@ -7,7 +7,7 @@ use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::{Header, Message};
 
 impl LegacyModel {
-    /// Takes the whole of VC as a batch [PROTO-53] [PROTO-86].
+    /// Takes the whole vote cache as a batch [PROTO-53] [PROTO-86].
     pub(super) fn take_batch(&mut self) {
         self.accepted_in_batch = false;
         if self.role == Role::Initializing || self.vote_cache.is_empty() {
@@ -38,32 +38,32 @@ impl LegacyModel {
             return;
         }
         let position = cached.vote.position();
-        // [PROTO-77]
+        // A stale vote is dropped, and its sender is told if it is behind [PROTO-77].
         if position.is_lower(&self.at()) {
             if position.ballot < self.promised || is_far_below(position.decree, self.accepted.decree()) {
                 self.refuse(cached.from, 0);
             }
             return;
         }
-        // [PROTO-79]
+        // A gap discards the batch and starts a status round [PROTO-79].
         if !position.is_next(&self.at()) {
             self.batch.clear();
             self.accepted_in_batch = false;
             return self.init();
         }
-        // [PROTO-78]
+        // A higher ballot deposes a primary [PROTO-78].
         if self.role == Role::Primary && position.ballot > self.promised {
             self.secondary();
             self.demote();
         }
         self.accept(cached.vote.clone(), Some(cached.at));
         self.accepted_in_batch = true;
-        // [PROTO-80]
+        // Of consecutive votes from one sender, only the last is answered [PROTO-80].
         let next = self.batch.front().map(|next| next.from.address);
         if next == Some(cached.from.address) {
             return;
         }
-        // [PROTO-81]
+        // A vote below the promise has been logged too, but is refused [PROTO-81].
         if position.ballot < self.promised {
             self.refuse(cached.from, self.vote_payload);
             self.vote_was_answered(&cached);
@@ -88,7 +88,7 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-84]
+    /// Forces an election if the primary gives up its leadership with this vote [PROTO-84].
     fn vote_was_answered(&mut self, cached: &Cached) {
         if cached.vote.relinquish() {
             self.batch.clear();

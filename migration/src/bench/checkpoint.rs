@@ -62,6 +62,7 @@ pub(crate) fn measure(
     let text = |error: HostError| error.to_string();
     let mut before = load(cluster)?;
     let watch = Watch::new(cluster).map_err(text)?;
+    // Grow the state to the size of the checkpoint.
     let pad = format!("pad {}", mib << 20);
     let padded = cluster.control(primary).and_then(|control| control.ask(&pad, ANSWER)).map_err(text)?;
     let at = padded["seq"].as_u64().ok_or("the host's answer to `pad` has no decree")?;

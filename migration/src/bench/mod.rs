@@ -245,6 +245,8 @@ impl Bench {
     fn start(args: &Args, template: &Template, dir: &Path) -> Result<Bench, String> {
         let count = usize::from(args.replicas);
         let text = |error: HostError| error.to_string();
+        // Each replica has three leases: its ports in the member set, its control port, and the ports on
+        // which it really listens if a delaying proxy takes the first ones.
         let leases = ports::lease(3 * count).map_err(text)?;
         let members: Vec<Member> = leases[..count]
             .iter()

@@ -95,11 +95,13 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
     let start = |number| Member::start(args, sets, number, place.path());
     let mut members = (1..=MEMBERS).map(start).collect::<Result<Vec<Member>, Failure>>()?;
     gather(&mut members)?;
+    // The first report means that all sets are stable. The second has the measurements.
     let ready = begun.elapsed().as_secs_f64();
     let totals = gather(&mut members)?;
     let [idle, requests, busy, memory, threads] = totals[..] else {
         return Err("a process said too little".into());
     };
+    // Kill one process. From now on, the others report how many sets they lead.
     drop(members.remove(0));
     let killed = Instant::now();
     while gather(&mut members)? < vec![f64::from(sets)] {
@@ -218,6 +220,7 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
         output::announce(said);
         input.next().is_some()
     };
+    // Report that the sets are stable, then measure them idle and under load.
     next(String::new());
     std::thread::sleep(SETTLING);
     let period = Duration::from_secs(args.seconds);
@@ -239,6 +242,8 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
     let took = begun.elapsed().as_secs_f64();
     let memory = status("VmRSS:")? / 1024.0;
     let threads = status("Threads:")?;
+    // The processors in use when idle, the requests per second, the processors in use under load, MiB,
+    // threads.
     let mut continues = next(format!(
         "{} {} {} {memory} {threads}",
         idle / period.as_secs_f64(),
@@ -255,6 +260,7 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
 /// The CPU time of this process, in seconds.
 fn processor_time() -> Result<f64, Failure> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
+    // The fields utime and stime.
     let fields = stat.rsplit_once(") ").ok_or("no name")?.1.split(' ').skip(11).take(2);
     let ticks: Vec<f64> = fields.map(str::parse).collect::<Result<_, _>>()?;
     // Every current Linux reports 100 ticks per second.

@@ -64,7 +64,7 @@ impl TlsArgs {
         for warning in unknown_variables() {
             output::print_error(format_args!("warning: {warning}"));
         }
-        // A script whose variable is not set must not get plain text.
+        // An unset shell variable gives an empty value, which must not turn TLS off silently.
         if let Some((flag, _)) = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty()) {
             return Err(format!("{flag} is empty"));
         }

@@ -87,6 +87,7 @@ pub(crate) fn cut_torn_line(path: &Path) -> io::Result<()> {
 /// The one history that all replicas executed.
 #[derive(Debug, Default)]
 pub struct History {
+    /// The row at each position (decree, index), with the first replica whose log had it.
     rows: BTreeMap<(u64, u32), (Row, String)>,
     /// Maps the head of a request to the positions (decree, index) at which it was executed.
     places: BTreeMap<String, Vec<(u64, u32)>>,

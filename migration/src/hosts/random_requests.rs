@@ -27,6 +27,7 @@ impl Random {
             bytes.extend(self.0.to_le_bytes());
         }
         bytes.truncate(size);
+        // The state machine reserves a leading zero byte for its commands.
         if bytes.first() == Some(&0) {
             bytes[0] = 1;
         }

@@ -85,6 +85,8 @@ fn find_among(
     found.map(Ok).or_else(|| errors.into_values().next().map(Err))
 }
 
+/// Queries `given` as a learn port. If it stays silent, it may be a packet port, so the next port is tried
+/// too. An answer from `given` wins.
 fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
     let query = Message::StatusQuery(header(Decree::ZERO));
     let (sender, receiver) = mpsc::channel();
@@ -191,8 +193,8 @@ pub(crate) fn members_in_checkpoint(
     (configuration.number == status.header.configuration).then(|| (*configuration.members).clone())
 }
 
-/// The protocol version in force. Only this library marks a vote as one of version 7, which its messages do
-/// not name otherwise.
+/// The protocol version in force. No message header names version 7, so this library signals it with a
+/// non-zero payload in its status.
 pub(crate) fn version((status, announcement): &Answer) -> u16 {
     if announcement.is_some() && status.header.payload != 0 { 7 } else { status.header.version.number() }
 }

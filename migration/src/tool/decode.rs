@@ -89,6 +89,7 @@ enum LineError {
     BytesAfterPacket(usize),
 }
 
+/// Answers each line of `input`, for as long as `is_read` says that the output has a reader.
 fn answer_lines(
     mut input: impl BufRead,
     mut output: impl Write,

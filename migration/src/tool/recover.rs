@@ -212,7 +212,7 @@ fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     disk.create_dir(&stage)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let made = NewSet { nodes, into, stage: &stage, now }.make(&disk, from, &mut random);
-    // What is left of the stage does no harm.
+    // A leftover staging directory does no harm.
     let _ = fs::remove_dir_all(&stage);
     let (set, directories) = made?;
     for directory in directories {

@@ -31,6 +31,7 @@ impl Args {
         let will_wait = || {
             WorkingDir::open(&self.directory).and_then(|dir| shortfall(&dir)).is_ok_and(|note| note.is_some())
         };
+        // The first `vouch` checks that the directory waits, and the second does not.
         let vouched = match vouch(&ToolDisk::InPlace, &self.directory) {
             Err(_) if will_wait() => rsl_core::storage::vouch(&ToolDisk::InPlace, &self.directory),
             vouched => vouched,

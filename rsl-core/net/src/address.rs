@@ -24,6 +24,7 @@ struct Table {
     /// The IPv6 addresses that are in the table only because a connection to this process used them, oldest
     /// first.
     callers: VecDeque<Ipv6Addr>,
+    /// The stand-in that was assigned last, as a number.
     last: u32,
 }
 
@@ -33,6 +34,7 @@ impl Table {
     }
 
     fn stand_in(&mut self, address: Ipv6Addr, is_caller: bool) -> Ipv4Addr {
+        // An address from a host name or a setting is never evicted.
         if !is_caller {
             self.callers.retain(|caller| *caller != address);
         }

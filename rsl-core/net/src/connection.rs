@@ -315,6 +315,7 @@ impl Connection {
                     if cfg!(unix) && self.tls.is_none() && count < buffer.len() && !self.ending {
                         self.readable = false;
                     }
+                    // The first bytes of a plain connection may show that it carries TLS or a trunk.
                     if !std::mem::replace(&mut self.has_heard, true) && self.tls.is_none() {
                         refuse_client_hello(&buffer[..count]).map_err(Closed::Tls)?;
                         if trunk::is_hello(&buffer[..count]) {
@@ -356,6 +357,7 @@ impl Connection {
                 Err(error) => self.leave_lane(&error),
             }
         }
+        // After a lane has failed, the socket resends its unconfirmed packets and the partly written one.
         if !self.lane.as_ref().is_some_and(Attached::is_open) {
             if std::mem::take(&mut self.on_lane) {
                 queue.rewind();

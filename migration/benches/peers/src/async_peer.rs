@@ -64,8 +64,8 @@ fn tls(dir: &Path) -> Result<Tls, Box<dyn Error>> {
     Ok(tls)
 }
 
-/// Starts member `id` of so many sets, with the defaults of new services. One that is not among the first
-/// members waits to be added.
+/// Starts member `id` in each of `sets` sets, with the defaults of new services. An id above `NODES` is no
+/// initial member, and waits to be added.
 pub async fn start(
     who: Library,
     id: u64,
@@ -96,6 +96,7 @@ pub async fn start(
 /// Makes member `id` the leader, and waits until it has answered a write.
 pub async fn lead(counter: &Replicated<Counter>, id: u64) -> Result<(), Box<dyn Error>> {
     counter.ready().await?;
+    // `counter` belongs to member 1, which first takes the leadership and then hands it to `id`.
     for id in [1, id] {
         if !counter.transfer_leadership_to(member(id, 0)?.id()).await {
             return Err(format!("member {id} does not lead").into());

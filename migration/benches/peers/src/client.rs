@@ -12,7 +12,7 @@ use crate::Load;
 /// The library counts as stuck if it acknowledges nothing for this long.
 pub const STUCK: Duration = Duration::from_secs(10);
 
-/// Before a closed loop. The disk finishes what the start of the nodes has written.
+/// The pause before a closed loop, in which the disk finishes the writes of the nodes' start.
 pub const REST: Duration = Duration::from_millis(200);
 
 /// One measurement.

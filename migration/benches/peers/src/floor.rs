@@ -14,6 +14,8 @@ pub fn run(mut mesh: Mesh, mut wal: Wal, acknowledged: &Sender<usize>) -> Result
         let mut written = 0_usize;
         for input in heard.drain(..) {
             match input {
+                // At node 1, a request arrives from the client, and a message is a count of synced requests.
+                // At node 2, a message is a request.
                 Input::Request(request) => mesh.say(2, &request),
                 Input::Message(count) if mesh.id == 1 => {
                     acknowledged.send(usize::from_le_bytes(count[..].try_into()?))?;

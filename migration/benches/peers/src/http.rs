@@ -47,6 +47,7 @@ impl Client {
         };
         connection.write_all(self.request.as_bytes()).await?;
         let mut head = String::new();
+        // An empty line ends the headers.
         while connection.read_line(&mut head).await? > 2 {}
         head.make_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
@@ -101,7 +102,7 @@ pub fn measure(server: Server, load: Load, args: &Args, dir: &Path) -> Result<Sa
         Server::Etcd => etcd::start(&args.etcd, dir)
             .map(|(nodes, id)| (nodes, SocketAddrV4::new(address(id), etcd::CLIENTS)))?,
     };
-    // Eight digits are base64, and four of its letters stand for three bytes.
+    // etcd takes base64. Any eight digits are a valid key, and "dnZ2" encodes "vvv".
     let client = |task| match server {
         Server::Store => Client::new(leader, &format!("PUT /keys/{task:06}"), &"v".repeat(load.size)),
         Server::Etcd => {

@@ -189,6 +189,7 @@ fn fail(what: fmt::Arguments<'_>) {
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
+    // The benchmark starts its other nodes by running itself with the argument `node`.
     if std::env::args_os().nth(1).is_some_and(|first| first == "node") {
         arguments.next();
         let Node { library, id, dir, delay_ms, run, sets, ports } = Node::parse_from(arguments);

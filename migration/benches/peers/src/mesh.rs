@@ -79,6 +79,7 @@ impl Submit {
     }
 }
 
+/// The connection to another node. Each message follows its length, as four bytes.
 struct Link {
     peer: u64,
     stream: TcpStream,
@@ -99,7 +100,7 @@ pub struct Mesh {
     applied: u64,
 }
 
-/// The number of the measuring process. Its nodes inherit it.
+/// The process id of the measuring process, which passes it to its nodes.
 pub static RUN: OnceLock<u32> = OnceLock::new();
 
 /// The loopback address of a node with fixed ports. Each run has its own, so that two can share a machine.
@@ -169,6 +170,8 @@ impl Mesh {
         Mesh::connect(id, ports, |_, _| Ok(())).map(|(mesh, _)| mesh)
     }
 
+    /// Connects to the earlier nodes at the ports `known`, then accepts each later node, which first sends
+    /// its own port. `before` runs before each accept, with that node's id and the ports known so far.
     fn connect(
         id: u64,
         known: &[u16],

@@ -45,6 +45,7 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
     while mesh.wait(TICK, &mut heard)? {
         for input in heard.drain(..) {
             match input {
+                // Requests are buffered until this node is the leader.
                 Input::Request(request) => early.push(request),
                 Input::Read(_) => return Err("reads are not measured here".into()),
                 Input::Message(message) => paxos.handle_incoming(postcard::from_bytes(&message)?),

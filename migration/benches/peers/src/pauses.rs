@@ -42,7 +42,8 @@ impl Failure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The leader of so many sets fails. The time runs until each has answered a write.
+    /// The process that leads the given number of sets fails. The pause lasts until each set has answered a
+    /// write.
     Fails(Failure, u16),
     /// The longest wait of a client that writes every millisecond, during `transfer_leadership_to`.
     Handover,
@@ -60,6 +61,7 @@ pub fn measure(event: Event, dir: &Path) -> Result<Duration, Box<dyn Error>> {
     }
     runtime(1)?.block_on(async {
         let counters = start(Library::RslAsync, 1, sets, dir).await?;
+        // Member 2 leads if its process is to fail or to write.
         for counter in &counters {
             lead(counter, if matches!(event, Event::Handover | Event::Change) { 1 } else { 2 }).await?;
         }
@@ -142,6 +144,7 @@ async fn longest_wait(
     Ok(client.await??)
 }
 
+/// A line of input makes the leader's process write once, and print the time of the answer.
 async fn last_write(follower: &Replicated<Counter>, leader: &mut Child) -> Result<Duration, Box<dyn Error>> {
     let ((), mut stream) = follower.follow(|_| ()).await?;
     writeln!(leader.stdin.as_mut().ok_or("no pipe")?)?;

@@ -16,6 +16,7 @@ const LINE: usize = 17;
 const BAR: f64 = 190.0;
 
 pub fn draw(figures: &[Figure], values: &Values) -> String {
+    // `bottoms` holds the y coordinate down to which each column is filled.
     let (mut parts, mut bottoms) = (Vec::new(), [0; 2]);
     for (panel, (title, column)) in PANELS.into_iter().enumerate() {
         let (x, y) = (16 + column * COLUMN, &mut bottoms[column]);

@@ -43,6 +43,7 @@ pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
         "first is x times",
     ]);
     for rows in loads {
+        // The throughput of the first row that writes, and of the first that reads.
         let mut firsts = [None; 2];
         for row in rows {
             let [fewest, ops, most] = row.range(|sample| sample.ops_per_s);

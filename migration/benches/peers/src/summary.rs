@@ -13,10 +13,11 @@ use crate::{Args, Library, Load, etcd, fail, picture};
 /// One measurement of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cell {
-    /// With so many requests in flight, of so many bytes.
+    /// A library, the number of requests in flight, and their size in bytes.
     Load(Library, usize, usize),
     /// The same, with the logs in memory, where only the cost of the code remains.
     Tmpfs(Library, usize, usize),
+    /// A server, and the number of requests in flight.
     Http(Server, usize),
     Pause(Event),
     Etcd(Failure),
@@ -66,9 +67,9 @@ impl Values {
         figure.cells.iter().map(|&(who, cell)| (who, of_cell(cell))).collect()
     }
 
-    /// The places of the others in a row. The best comes first, and one that has failed last.
+    /// The indexes in `cells` of all but rsl. The best comes first, and one that has failed last.
     fn others(&self, figure: &Figure) -> Vec<usize> {
-        // A row of pauses has one other at most.
+        // A higher amount counts as better. That is wrong for pauses, but their rows have nothing to sort.
         let badness =
             |median: f64| if figure.shown == Shown::Amount && !median.is_nan() { -median } else { median };
         let (ranges, mut others) = (self.ranges(figure), Vec::from_iter(1..figure.cells.len()));
@@ -122,6 +123,7 @@ fn figures() -> Vec<Figure> {
             vec![("rsl", Cell::Http(Server::Store, inflight)), ("etcd", Cell::Http(Server::Etcd, inflight))];
         add(&format!("writes/s over HTTP, {inflight} in flight"), None, Amount, cells);
     }
+    // Adds a row for each number of requests in flight in `windows`.
     let mut loads = |name: &str,
                      panel: Option<usize>,
                      (shown, size),
@@ -185,7 +187,7 @@ impl Cell {
     }
 }
 
-/// A value with at most three digits that count, and commas between the thousands.
+/// Formats a value with at most three significant digits, and commas between the thousands.
 pub fn number(value: f64) -> String {
     if value.is_nan() {
         return "failed".to_owned();

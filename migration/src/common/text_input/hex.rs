@@ -50,6 +50,7 @@ pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
         }
         let digits = digits.unwrap_or(group);
         if let Some(found) = digits.chars().find(|found| !found.is_ascii_hexdigit()) {
+            // Quote from up to eight digits before the wrong character.
             let rest = digits
                 .find(found)
                 .map_or(*group, |at| &group[group.len() - digits.len() + at.saturating_sub(8)..]);
@@ -67,6 +68,7 @@ fn start_of(text: &str) -> String {
 
 /// Rejects a hex dump, recognised by each line starting with its byte offset.
 fn offsets(text: &str) -> Result<(), HexError> {
+    // The number of bytes in the earlier lines, which a dump would give as the offset of this line.
     let mut before = 0;
     let mut first = None;
     for line in text.lines().filter(|line| !line.trim().is_empty()) {

@@ -11,7 +11,7 @@ use super::{explained, unquoted};
 /// A moment in the history of a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// That of a command. A decree stands for its first one.
+    /// The position of a command. A bare decree means its first command.
     Position(CommandPosition),
     /// A time of the log.
     Time(Time),

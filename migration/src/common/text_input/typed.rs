@@ -19,6 +19,7 @@ const LOOK_ALIKES: [(&str, &str); 5] = [
 pub fn explain(text: &str) -> Option<String> {
     text.chars().find_map(|found| {
         let code = u32::from(found);
+        // The full-width forms of ASCII.
         if (0xFF01..=0xFF5E).contains(&code) {
             let plain = char::from_u32(code - 0xFEE0)?;
             return Some(format!("it holds {found} (U+{code:04X}); type {plain}"));

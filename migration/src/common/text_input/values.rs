@@ -11,8 +11,7 @@ use rsl_core::types::{MemberId, Node};
 use super::{explain, explained, unquoted};
 use crate::common::output;
 
-/// Reads a time with a unit. A bare number has the unit that the option has always had, of which a second has
-/// `per_second`.
+/// Reads a time with a unit. A bare number is divided by `per_second` to give seconds.
 fn time(text: &str, per_second: f64, allowed: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let text = unquoted(text);
     let time = match text.parse::<f64>() {

@@ -67,6 +67,7 @@ impl Dialect {
             return arguments.iter().collect();
         }
         let ours = crate::hosts::replica::Args::augment_args(clap::Command::new("replica"));
+        // A value is kept or dropped with the option before it.
         let mut is_kept = true;
         let keep = |argument: &&String| {
             if let Some(option) = argument.strip_prefix("--").and_then(|rest| rest.split('=').next()) {

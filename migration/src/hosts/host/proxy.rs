@@ -70,6 +70,7 @@ fn connection(
     let answers = Source::new(server.try_clone()?, kind);
     let first = first.bytes;
     let answers_from = answers;
+    // Each direction has one thread that reads into a queue, and one that delivers from it.
     for (source, first, destination, link) in [
         (requests, first, server.try_clone()?, there),
         (answers_from, Bytes::new(), client.try_clone()?, back),

@@ -168,6 +168,7 @@ impl Commands {
             }
             _ => {}
         }
+        // The commands above have checked for surplus words themselves. These share the check at the end.
         let value = match command {
             "status" => report::status(replica, machine),
             "checkpoint" => self.submit([Bytes::from_static(SAVE)], Grouping::Batched, true),

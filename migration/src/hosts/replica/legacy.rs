@@ -38,8 +38,8 @@ impl Consensus for MortalModel {
         if let Some((_, why)) = &self.death {
             die(why);
         }
-        // This is all that a paused replica gets. When a timer is due, the driver adds the state of the
-        // links.
+        // Status queries on the learn port run no turn, because a paused replica gets them too. A due timer
+        // still runs one, since the driver then adds the state of the links to the inputs.
         let is_query = |input: &Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
         if !inputs.is_empty() && inputs.iter().all(is_query) {
             self.model.take_aside(now, inputs, effects);

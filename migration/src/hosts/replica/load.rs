@@ -233,6 +233,7 @@ pub(super) fn submit(
         places.start += 1;
     }
     let mut state = batch.state.lock();
+    // Give back the slots that were reserved but not used.
     let unused = usize::try_from(places.end - places.start).unwrap_or_default();
     let issued = state.starts.len() - unused;
     state.starts.truncate(issued);

@@ -250,7 +250,7 @@ impl StateMachine for HostMachine {
     }
 
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
-        // Whoever sees the count expects the decree.
+        // Store the decree first, because a client that sees the new count reads it at once.
         self.seen.lock().last_copied = decree.to_string();
         count(&self.counts.copied);
         let file = file.map_or_else(|| "NULL".to_owned(), |file| file.display().to_string());

@@ -201,7 +201,7 @@ impl Args {
         let nodes: Result<Vec<Node>, String> = self.members().map(Member::node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
         let id = node.id;
-        // Otherwise the start would only wait for minutes for its port.
+        // Without this warning, the start would wait for its port for minutes with no explanation.
         for (option, port) in
             [("--control", self.control), ("--metrics", self.metrics.map(|address| address.port()))]
         {
@@ -213,6 +213,7 @@ impl Args {
                 ));
             }
         }
+        // An invalid setting is reported further down, because the contract makes it a failed start.
         let setup = match self.setup(node, members.clone()) {
             Ok(setup) => Ok(rsl_rdma::apply(setup).map_err(|error| (USAGE, format!("--rdma: {error}")))?),
             invalid => invalid,
@@ -343,9 +344,9 @@ impl Args {
     }
 }
 
-/// Makes SIGINT and SIGTERM unload the replica that is sent to the result. A start cannot be cancelled, and
-/// may wait for minutes for a port. So if it does not complete soon, the process ends without it: there are
-/// no requests to abort yet.
+/// Makes SIGINT and SIGTERM unload the replica, which the caller sends through the returned channel once it
+/// has started. A start cannot be cancelled, and may wait for minutes for a port. So if it does not complete
+/// soon after the signal, the process exits: there are no requests to abort yet.
 fn unload_on_signal() -> Result<Sender<Replica>, String> {
     let (sender, started) = mpsc::channel::<Replica>();
     signals::on_stop(move || match started.recv_timeout(START_TIMEOUT) {

@@ -30,7 +30,8 @@ const FOR_TESTS: [(&str, &str); 13] = [
 pub(super) struct SettingArgs(Vec<(String, OsString)>);
 
 impl SettingArgs {
-    /// Applies the defaults of new services, those for tests where there are no such, and then the flags.
+    /// Applies the requested defaults, and then the flags. A default for new services wins over one for
+    /// tests.
     pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
         let setup = if is_new { setup.with_new_service_defaults() } else { setup };
         let has_new_default = |name| {
@@ -42,8 +43,8 @@ impl SettingArgs {
     }
 }
 
-/// The settings for TLS have their flags in [`TlsArgs`](crate::common::tls::TlsArgs), which all commands
-/// share. A host runs no `Replicated`.
+/// The settings that get a flag here. Those for TLS have theirs in [`TlsArgs`](crate::common::tls::TlsArgs),
+/// and those of `Replicated` do not apply to a host.
 fn with_flags() -> impl Iterator<Item = &'static Setting> {
     ALL.iter().filter(|setting| !setting.is_for_tls() && setting.group != Group::Replicated)
 }

@@ -165,8 +165,8 @@ impl Set {
     /// Waits until one host is the recovered primary and all other running hosts follow it, so that
     /// none is about to depose it. Returns its index.
     pub(crate) fn wait_primary(&mut self) -> Result<usize, Failure> {
-        // A member that has just started can look like a follower while its election timer is
-        // due [PROTO-117].
+        // The same primary must be seen in this many polls, because a member that has just started can look
+        // like a follower while its election timer is due [PROTO-117].
         const IN_A_ROW: u32 = 15;
         let mut last = None;
         let mut rounds = 0;

@@ -164,7 +164,7 @@ fn state_copied(fixture: &Fixture) -> Result<(), Failure> {
     let secondary = &mut set.hosts[(primary + 1) % 3];
     let before = number(&secondary.status()?, "copied")?;
     has(&secondary.ask("copystate 7")?, "rc", "RSLSuccess")?;
-    // A status may come between the two.
+    // Wait for both fields, because a host may update one before the other.
     let done = secondary.wait("the state is copied", LATER, |status| {
         number(status, "copied").is_ok_and(|copied| copied > before) && status["lastCopied"] != ""
     })?;
@@ -200,6 +200,7 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     same("exit code after copying a checkpoint", ended.code(), Some(0))?;
     // If a peer without the logs answers first, the replica copies a checkpoint and exits again.
     let deadline = Instant::now() + LATER;
+    // The set has executed 10 + 3 * (150 + 1) = 463 requests.
     while !set.hosts[behind].status().is_ok_and(|status| status["count"] == 463) {
         ensure(Instant::now() < deadline, || "it does not catch up".to_owned())?;
         if let Some(status) = set.hosts[behind].host.exit_status() {

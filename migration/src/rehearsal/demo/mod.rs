@@ -153,7 +153,8 @@ impl Args {
 }
 
 impl Args {
-    /// Whether no option asks for one kind of set, or for the output of one run.
+    /// Whether to run the tour, which is one demo for each of `KINDS`. An option that selects a kind of set,
+    /// a directory or JSON asks for a single run instead.
     fn is_tour(&self) -> bool {
         let names_set =
             self.protocol.is_some() || self.from.is_some() || self.scenario.is_some() || self.pipelining;

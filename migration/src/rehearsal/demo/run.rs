@@ -189,6 +189,7 @@ impl Demo<'_> {
             }
             let left = self.plan.requests - acknowledged;
             let command = self.load.next_command(left);
+            // The number of acknowledged requests at which the next kill is due.
             let due = self.plan.requests * u64::from(kills + 1) / u64::from(self.plan.kills + 1);
             if killed.is_none() && kills < self.plan.kills && acknowledged + BATCH >= due {
                 if kills == 0 {
@@ -201,6 +202,7 @@ impl Demo<'_> {
             } else {
                 self.progress.set_message(format!("replica {} is primary", self.cluster.host(primary).id()));
                 self.submit(primary, &command)?;
+                // The first acknowledgement after a kill ends the failover.
                 if self.load.acknowledged() > acknowledged
                     && let Some(dead) = killed.take()
                 {
@@ -221,7 +223,8 @@ impl Demo<'_> {
         let begun = Instant::now();
         for place in 0..self.members {
             let directory = self.cluster.host(place).settings().dir.clone();
-            // Its directory has the mark that it does not vote before it has its first log entry.
+            // A member that may not vote stores `relearn` before its first log entry. So a log entry without
+            // that mark shows that it votes.
             let mut votes = || {
                 self.cluster.status(place).is_ok_and(|status| status["maxAcceptedDecree"].as_u64() > Some(0))
                     && read_promise(&OsDisk, &directory).is_ok_and(|promise| promise.relearn.is_none())

@@ -75,6 +75,7 @@ pub(super) fn examine(
     let mut votes = Votes::default();
     let (_, damage) = survey(path, &mut votes).map_err(failed)?;
     let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
+    // Damage is no problem if it is in a last record that a restart drops, or an old host left it earlier.
     let (tail, mut problems): (Vec<String>, Vec<String>) = damage
         .lines
         .into_iter()
@@ -91,6 +92,7 @@ pub(super) fn examine(
         Err(_) => (0, 0, 0),
     };
     votes.keep_decided(checkpoint, executed);
+    // Why each library would refuse to start, if it would.
     let ours = restart.start().err();
     let legacy = (restart.legacy.outcome != Outcome::Started)
         .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));

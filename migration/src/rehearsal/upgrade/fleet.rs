@@ -145,6 +145,8 @@ impl<'a> Fleet<'a> {
     ) -> Result<Fleet<'a>, String> {
         let logs = dir.join("logs");
         fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
+        // Each replica has three leases: `control` for its control port, `data` for the ports that it listens
+        // on, and `before` for those of its proxy.
         let leases = ports::lease(3 * plan.replicas).map_err(text)?;
         let (control, data) = leases.split_at(plan.replicas);
         let (data, before) = data.split_at(plan.replicas);

@@ -28,6 +28,7 @@ border-radius:6px;padding:8px 14px;min-width:150px}.card b{display:block;font-si
 svg{width:100%;height:auto;display:block}svg text{font:11px system-ui,sans-serif;fill:#566273}.key i{display:inline-block;\
 width:12px;height:12px;border-radius:2px;margin:0 5px 0 14px;vertical-align:-1px}.problem{color:#b42318}";
 
+/// The colour of each replica's line.
 const LINES: [&str; 9] =
     ["#2563a8", "#c2570c", "#1a7f4b", "#8b3fa8", "#a8862b", "#0f7c86", "#b0306a", "#5b6470", "#6a4fc4"];
 

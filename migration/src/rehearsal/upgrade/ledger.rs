@@ -79,6 +79,7 @@ fn members(sum: &mut Checksum, set: &MemberSet) {
 /// The decided values seen so far in all directories.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
+    /// For each decree, the hash of its value and the first replica whose directory had it.
     decided: BTreeMap<u64, (u64, String)>,
     /// The last executed decree of each replica, by place, as of its latest examination.
     reached: BTreeMap<usize, u64>,

@@ -15,6 +15,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// The interval between attempts to change the primary.
 const ELECT_AGAIN: Duration = Duration::from_secs(1);
 
+/// Waits until no running member is silent or reports another version.
 pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), String> {
     fleet.until(&format!("version {version} on every member"), STEP_TIMEOUT, |fleet| {
         let members = fleet.members.clone();

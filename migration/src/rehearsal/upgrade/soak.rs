@@ -71,6 +71,7 @@ impl Soak {
 
     fn draw(&mut self) -> Step {
         let replica = Target::Number(1 + self.below(REPLICAS));
+        // This coin also chooses between the alternatives of the steps that kill nothing.
         let kill = self.below(2) == 0;
         match self.below(11) {
             0..3 => Step::Upgrade { replica, kill },

@@ -67,6 +67,7 @@ impl Fleet<'_> {
         directory::examine(&self.dir(place), self.id(place), from, to, state, &self.directories)
     }
 
+    /// Records an examined directory with its problems, and compares its votes with the ledger.
     fn enter(&mut self, place: usize, found: &Directory, votes: Votes) {
         // A directory that would not start has no executed decree to compare.
         let contradictions = match found.refused {
@@ -102,6 +103,7 @@ impl Fleet<'_> {
             self.seats[*place] = *next;
             self.launch(*place)?;
         }
+        // A host that reports no ballot at its start is asked again once it has caught up.
         let mut without_ballot = Vec::new();
         for ((place, _), found) in changes.iter().zip(&directories) {
             if !self.compare_start(*place, found)? {

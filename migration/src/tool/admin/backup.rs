@@ -48,6 +48,8 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
+        // A primary with a ballot is confirmed by a majority, so its last chosen decree covers all that is
+        // acknowledged. Earlier releases and legacy cannot confirm that.
         match &primary {
             Primary::Ours(ours) if ours.ballot.is_some() => {
                 self.save_anywhere(set, &primary, ours.said.passed)
@@ -188,8 +190,8 @@ impl BackupArgs {
         })
     }
 
-    /// Returns the member if its checkpoint is as new as that of `first`. Otherwise tells it to save one, if
-    /// that is allowed.
+    /// Returns the member if it may be the source, and its checkpoint is as new as that of `first`. Otherwise
+    /// tells it to save one, if that is allowed, and returns `WouldBlock`.
     fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
         let member = set.contact(id).map_err(io::Error::other)?;
         let decree = first.said.checkpoint;
@@ -243,6 +245,8 @@ impl BackupArgs {
         }
     }
 
+    /// The member that `--on` names, or else the one with the newest checkpoint among those whose state is
+    /// not in doubt. It must take commands from here.
     fn newest(&self, set: &mut Set) -> Result<Contact, String> {
         let is_fit = |contact: &Contact| {
             let is_wrong = |findings: Findings| {

@@ -53,6 +53,7 @@ impl Survey {
         Survey { found, silent }
     }
 
+    /// The reports of the *working* members, which run a `Replicated` service and have a sound state.
     fn reports(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> + Clone {
         let working = self.found.iter().filter(|(_, findings)| !findings.has_stopped);
         let reports = working.filter_map(|(id, findings)| Some((*id, findings.service.as_ref()?)));
@@ -92,8 +93,8 @@ impl Survey {
         self.with_digest().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
     }
 
-    /// The members that answer, but whose states are not compared. They may not have said yet what they have
-    /// found.
+    /// A line for each member that answers, but has stopped or has no sound state. Those that report a
+    /// difference themselves are listed by `findings`.
     fn left_out(&self) -> impl Iterator<Item = String> {
         let is_left_out = |(id, findings): &(&MemberId, &Findings)| {
             let is_compared = findings.service.is_none() || self.reports().any(|(other, _)| other == **id);
@@ -179,6 +180,7 @@ impl CheckArgs {
 fn with_digests(set: &mut Set) -> Result<Survey, String> {
     let primary = set.primary();
     let leader = primary.as_ref().ok().map(|primary| primary.said.member);
+    // The decree that the new digests must be later than, or why none could be requested.
     let demanded =
         primary.and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));
     if let Err(why) = &demanded {
@@ -214,6 +216,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
     }
     let mut differences = survey.differences();
     let begun = Instant::now();
+    // Give the members time to locate a difference, or to confirm a state that is still unchecked.
     while begun.elapsed() < NARROWING_TIMEOUT
         && (survey.lacks_position() || (differences.is_empty() && survey.unchecked().next().is_some()))
     {

@@ -29,7 +29,7 @@ pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier rele
 /// What messages say of a primary that may have been replaced.
 pub(super) const UNCONFIRMED: &str = "says that it leads, but no majority follows it";
 
-/// Adds to what a command waits for why these members are not ready, in the words of their `/readyz`.
+/// Appends to `what` why each of these members is not ready, in the words of its `/readyz`.
 pub(super) fn with_reasons<'a>(
     what: impl std::fmt::Display,
     members: impl IntoIterator<Item = &'a Contact>,
@@ -71,6 +71,7 @@ pub(super) enum Place {
 #[derive(Clone, Debug)]
 pub(super) struct Contact {
     place: Place,
+    /// Its description of itself, as of that answer.
     pub(super) said: Description,
     /// The identity of its set, if it has announced one. Only [`Contact::at`] asks for that.
     pub(super) set: Option<SetId>,
@@ -164,6 +165,7 @@ impl Contact {
     fn entrance(&self) -> Result<Place, String> {
         let id = self.id();
         let admin = &self.said.admin;
+        // `admin` is empty, "tls", or the path of the replica's local socket.
         if admin.is_empty() {
             return Err(format!("administration is off at member {id}: start it with the setting admin"));
         }

@@ -10,9 +10,6 @@
 //!   tool asks the other members whom they follow.
 //! - Check a member's new address. Release 1.1.0 accepts any replica there that has the right id, even one
 //!   with an empty or copied directory.
-//!
-//! A legacy replica only gives its status. Release 1.1.0 moves a member to any replica that answers with the
-//! right id. A primary before release 1.3.0 cannot be asked whether a majority still follows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

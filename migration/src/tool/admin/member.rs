@@ -1,6 +1,6 @@
 //! `rsl member`: lists the members of a running set, and adds, removes, moves, promotes or demotes them.
 //!
-//! Normally the tool only submits the change, and the set takes the steps (`wish.rs`).
+//! Normally the tool only submits the change as a *wish*, and the set takes the steps (`wish.rs`).
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -239,6 +239,7 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
         {
             Ok(())
         }
+        // A forced addition. If an interrupted one has left the member without a vote, only its vote is set.
         Edit::Add(node) if takes_wishes => match set.members.get(node.id) {
             Some(known) if !known.is_voting() && is_same_place(known, &node) => change_at_once(
                 set,
@@ -248,6 +249,7 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
             _ => add_at_once(set, node, force),
         },
         Edit::Add(node) => {
+            // At an earlier release the tool takes both steps itself: add without a vote, then promote.
             if !is_met(&set.members, &Edit::Add(node.voting(false))) {
                 add_at_once(set, node.voting(false), force)?;
             }
@@ -292,11 +294,13 @@ fn with_progress(set: &mut Set, before: &MemberSet, why: String) -> String {
     }
 }
 
+/// Adds a member without a wish. If the primary reports no checkpoint for it to start from, tries to give the
+/// primary one first.
 fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
     let primary = set.primary()?;
     let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
-    // The checkpoint of a bootstrap is enough for a new member, and only the primary knows whether it has
-    // one.
+    // A failure here is not fatal: the checkpoint of a bootstrap is enough for a new member, and only the
+    // primary knows whether it has one.
     let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
     if let Some(why) = &lack {
         set.progress(format_args!("no checkpoint was taken: {why}"));
@@ -385,6 +389,7 @@ fn list(set: &mut Set) -> Done {
     let claimants = all.values().flatten().filter(|contact| contact.leads());
     let limit = LIST_TIMEOUT.min(set.timeout);
     let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed(limit))).collect();
+    // Prefer a primary that a majority has confirmed to an earlier release, which only claims to lead.
     let confirmed = claims.values().flatten().min_by_key(|contact| contact.ballot.is_none());
     let primary = confirmed.map(|contact| contact.said.clone());
     let legacy = primary.is_none().then(|| set.legacy_primary(all.values().flatten())).flatten();

@@ -72,7 +72,7 @@ impl ChooseStateArgs {
         let after = chosen.again().map_or(after, |chosen| chosen.said.accepted);
         let mut choice = Choice { id, own, after, answered };
         let left = set.wait(set.timeout, |set| {
-            // The order lasts only a few seconds, so that it ends with this command.
+            // Repeat the order, which expires after a few seconds so that it cannot outlive this command.
             match set.contact(id).and_then(|chosen| chosen.command(&Request::ChooseState)) {
                 Ok(_) => Ok(choice.remaining(set)),
                 Err(why) if choice.may_restart(id) => {
@@ -98,6 +98,7 @@ fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
     let own = chosen.service.as_ref()?.state.as_ref()?;
     let theirs = other.service.as_ref()?.state.as_ref()?;
     Some(
+        // Each build compares the digests of the service versions from `digest_since` to its own.
         own.digest_scheme == theirs.digest_scheme
             && (theirs.digest_since..=version(other)).contains(&own.digest_since.max(own.set_version)),
     )
@@ -106,6 +107,7 @@ fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
 /// The progress of `rsl choose-state`.
 struct Choice {
     id: MemberId,
+    /// The findings of the chosen member before the choice.
     own: Findings,
     /// A digest after this decree is that of the chosen member.
     after: Decree,

@@ -22,6 +22,7 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(15);
 /// Tells a save that fails or hangs from one that is slow, so that a large state is not saved by all
 /// secondaries at once.
 struct SaveWatch {
+    /// The member's count of written bytes at the start of the current period, which lasts for `patience`.
     written: Option<u64>,
     patience: Duration,
     until: Instant,
@@ -55,6 +56,7 @@ pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Res
         announce(set, id, decree);
         SaveWatch::new(written(set, id), FIRST_PATIENCE.min(set.timeout / 10), Instant::now())
     };
+    // `saving` has the asked members that have not failed. `watch` follows only the `last` one asked.
     let mut asked = vec![first];
     let mut saving = vec![first];
     let mut last = first;

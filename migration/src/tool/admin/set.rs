@@ -50,7 +50,7 @@ pub(super) struct Set {
     pub(super) shows_progress: bool,
 }
 
-/// What a step waits for, or its result.
+/// The result of one poll in a wait: what is still missing, or the final value.
 pub(super) enum Step<T> {
     Waits(String),
     /// Like `Waits`, but there has been progress, so the time limit of the wait starts again.
@@ -191,6 +191,7 @@ impl Set {
             if let Some(primary) = set.first_confirmed(all.values().flatten().filter(is_other), &mut doubt) {
                 return Ok(Step::Done(Primary::Ours(Box::new(primary))));
             }
+            // No member that takes commands is confirmed. Look for a legacy primary.
             let current =
                 || all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
             if let Some((id, accepted)) = set
@@ -199,6 +200,8 @@ impl Set {
             {
                 return Ok(Step::Done(Primary::Legacy(id, accepted)));
             }
+            // Say why the wait continues. A primary that others follow, but that does not answer, comes
+            // first.
             let is_silent = |contact: &Contact| {
                 Some((contact.said.primary, all.get(&contact.said.primary)?.as_ref().err()?))
             };

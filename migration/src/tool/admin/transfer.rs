@@ -36,6 +36,8 @@ impl TransferArgs {
         let mut backlog = Backlog::Unknown;
         self.common.run("transfer", |set| {
             set.wait(TRANSFER_TIMEOUT, |set| {
+                // Each poll checks whether the member leads, repeats the order if that is due, and otherwise
+                // says what it waits for.
                 let next = set.contact(id);
                 if let Ok(next) = &next && next.leads() {
                     return Ok(match set.confirm(next) {
@@ -93,8 +95,8 @@ impl TransferArgs {
     }
 }
 
-/// Whether a member is ready, or only its execution lags. From release 1.3.0 on, the primary lets it catch
-/// up.
+/// Whether a member is ready, or only its execution lags and the primary will let it catch up. Primaries do
+/// so from release 1.3.0 on, and only those report a ballot.
 fn may_be_asked(set: &mut Set, next: &Contact) -> Result<bool, String> {
     // A description has the reason only as text, and any graver reason comes first.
     let only_lags = next.said.unready.starts_with("its execution lags");

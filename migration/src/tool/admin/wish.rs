@@ -60,6 +60,7 @@ fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
     ))
 }
 
+/// Shows the obstacle in the bar. Its stages are the checkpoint, the catch-up, and the final change.
 fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step<T> {
     let stage = match obstacle {
         Obstacle::Checkpoint => 1,
@@ -88,6 +89,7 @@ fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
     })
 }
 
+/// Repeats the wish until the set has recorded or refused it.
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let begun = Instant::now();
     let mut is_repeated = false;
@@ -96,6 +98,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = entrance(set, edit) else {
+            // A member that would take any other edit is only too old to know a cancellation.
             if *edit == Edit::Cancel && entrance(set, &Edit::Set(Vec::new())).is_some() {
                 return Err("the members that take commands from here run release 1.1.0: state the earlier members with `rsl member set`".to_owned());
             }
@@ -162,6 +165,8 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     }
 }
 
+/// Polls one member at a time until the recorded wish is met, or replaced by another. `last` is the newest
+/// report.
 fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Result<(), String> {
     if let Some(advice) = keep_running(&last) {
         // Only one of the two is visible.

@@ -66,6 +66,7 @@ impl Others {
         }
         let answers = ask::for_all(&asked, |(address, id)| {
             let (_, (status, announcement)) = ask::find(address, TIMEOUT)?;
+            // Ignore an answer from another member or set than the expected one.
             let sets = own.claim.settled.zip(announcement.and_then(|announced| announced.claim.settled));
             let is_other = id.is_some_and(|id| id != status.header.member)
                 || sets.is_some_and(|(own, other)| own != other);

@@ -131,6 +131,7 @@ impl Args {
             notes: damage.lines,
             ..Report::default()
         };
+        // If this library would start: what it would change, and what would prevent a rollback.
         if let Ok(start) = restart.start() {
             report.notes.extend(ends_at_checkpoint(start));
             report.start = Some(Start::of(start));
@@ -142,7 +143,8 @@ impl Args {
                 .changes
                 .extend(Takeover::find(&ToolDisk::InPlace, &self.dir)?.iter().map(ToString::to_string));
             let shortfall = shortfall(&dir)?;
-            // Earlier releases have left no guard in an empty directory.
+            // A member that must learn before it votes cannot roll back. That includes an empty directory
+            // with an identity, in which earlier releases left no guard file.
             let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
             let is_unguarded =
                 is_empty && start.relearn.is_none() && matches!(restart.identity, IdentityAtStart::Kept(_));
@@ -154,6 +156,7 @@ impl Args {
             }));
         }
         report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));
+        // The survey has listed this, and the journal problem below, as a note. Both are dangers here.
         if let Some(why) = difference(&ToolDisk::InPlace, &self.dir) {
             report.notes.retain(|note| *note != why);
             report.dangers.push(why);
@@ -195,6 +198,7 @@ impl Args {
             }
         }
         report.dangers.extend(message_limit(self.max_message_size_mb, seen.largest_vote));
+        // The files cannot show a missed change of the members, so ask the others last.
         if report.has_way_back()
             && let IdentityAtStart::Kept(identity) = &restart.identity
             && let Ok(start) = restart.start()

@@ -264,6 +264,7 @@ impl NextVote {
             round_to_page(round_to_page(length) + fields.map_or(0, |fields| fields.encoded_len(version)));
         let tail_start = offset + round_to_page(length);
         let tail = tail_start..header_len.max(tail_start);
+        // Counts the non-zero bytes in a range of the header.
         let stand = |range: Range<u64>| {
             let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
             bytes

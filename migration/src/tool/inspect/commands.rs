@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::json::add_exact;
 use crate::common::text_input::Moment;
 
-/// So many bytes of each command are shown in a list.
+/// A list shows at most this many bytes of each command.
 const SHOWN: usize = 256;
 /// The first time that RFC 3339 cannot write.
 const YEAR_10000: Time = Time(253_402_300_800_000_000);
@@ -138,6 +138,7 @@ impl Selection {
             };
             start = starts.clone().filter(|start| *start > after && *start >= end.last).min();
             match start {
+                // Nothing is skipped, or only decrees before the selection.
                 Some(next) if next == end.last || next < first => {}
                 Some(next) => {
                     problems.push(format!("decrees {} to {next} are not listed: {problem}", end.last.next()))

@@ -336,6 +336,7 @@ fn after_terminator(id: &[u8]) -> u64 {
 fn member_offsets(vote: &[u8], base: usize) -> Option<Vec<usize>> {
     let number = |at: usize| Some(u16::from_le_bytes(*vote.get(at..)?.first_chunk()?));
     let cookie = u32::from_le_bytes(*vote.get(base..)?.first_chunk()?) as usize;
+    // After the cookie come the reconfiguration flag, two bytes with the number of members, and the members.
     let flag = base + 4 + cookie;
     if *vote.get(flag)? == 0 {
         return None;

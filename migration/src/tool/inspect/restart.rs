@@ -127,11 +127,11 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
     Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| is_usable(state, host)))
 }
 
-/// What ends the wait after a [`shortfall`] that no other member can make up for.
+/// The advice for a [`shortfall`] that no other member can make up for.
 pub const VOUCH: &str = "A copy of a running member looks like this, and so does a backup that was put over a directory. If no other \
      member has more, `rsl vouch DIR` gives up the rest (see docs/RECOVERY.md#let-a-replica-vote-as-it-is)";
 
-/// The loss for which a replica would start, but not vote.
+/// Finds a loss of data after which a replica would start, but not vote.
 ///
 /// # Errors
 /// When a file cannot be read.

@@ -35,8 +35,9 @@ pub(super) struct Said {
     /// The set that it belongs to, once its members have agreed on it. Legacy replicas do not know it.
     pub(super) set: Option<String>,
     pub(super) is_legacy: bool,
-    /// Why it does not take part. Only this release tells.
+    /// Why it is not ready, if it has described itself.
     pub(super) unready: Option<String>,
+    /// It has described itself, which legacy replicas and early releases cannot do.
     pub(super) is_described: bool,
 }
 
@@ -106,7 +107,7 @@ pub(super) struct History {
     pub(super) ids: Vec<Option<String>>,
     /// The members, if a replica has told them.
     pub(super) members: Option<MemberSet>,
-    /// So many addresses were named. Those after them are of the other members.
+    /// The number of addresses from the command line. They come first, followed by the discovered members.
     named: usize,
 }
 
@@ -116,7 +117,7 @@ impl History {
         History { ids: vec![None; named], addresses, samples: VecDeque::new(), members: None, named }
     }
 
-    /// Watches these members too, in the place of earlier ones that were not named.
+    /// Replaces the discovered members with these. The addresses from the command line stay.
     pub(super) fn follow(&mut self, members: MemberSet) {
         let entry = |node| (ask::learn_address(node), Some(node.id.to_string()));
         let entries: Vec<_> = members.nodes.iter().map(entry).collect();
@@ -133,6 +134,7 @@ impl History {
             if self.ids.contains(&id) {
                 continue;
             }
+            // The member may be at an address from the command line that has never answered.
             let ports = [address.clone(), format!("{}:{}", ask::host(node), node.rsl_port)];
             let is_named =
                 |place: &usize| self.ids[*place].is_none() && is_among(&self.addresses[*place], &ports);
@@ -149,7 +151,7 @@ impl History {
         self.members = Some(members);
     }
 
-    /// The places of all replicas but those known to have no vote.
+    /// The indexes in `addresses` of all replicas but those known to have no vote.
     pub(super) fn voters(&self) -> impl Iterator<Item = usize> {
         let without = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
         let without: Vec<_> = without.map(|node| Some(node.id.to_string())).collect();

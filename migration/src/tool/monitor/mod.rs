@@ -92,7 +92,8 @@ impl Args {
     }
 }
 
-/// Prints one report. Only its progress between two looks shows that a legacy member works.
+/// Prints one report. It may first take more samples, because only a rising decree shows that a legacy member
+/// works.
 fn report_once(mut watcher: Watcher, interval: Duration) -> ExitCode {
     let begun = Instant::now();
     let awaits_progress =
@@ -157,7 +158,8 @@ impl Watcher {
         }
     }
 
-    /// Returns whether the addresses have changed.
+    /// Adds a sample, and looks for the members if they are unknown or the configuration has changed. Returns
+    /// whether the addresses have changed.
     fn sample(&mut self) -> bool {
         let addresses = self.history.lock().addresses.clone();
         let answers = ask::for_all(&addresses, |name| {
@@ -186,6 +188,7 @@ impl Watcher {
             .filter(|said| said.configuration == configuration)
             .map(|said| said.members.clone())
             .next();
+        // Legacy shows its members only in a checkpoint, which is read again only if `source` has changed.
         let saved = || {
             let current = answered()
                 .filter(|(.., status)| earlier != source && status.header.configuration == configuration);

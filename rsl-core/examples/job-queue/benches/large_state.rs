@@ -50,7 +50,7 @@ async fn fill(queue: &Handle, mib: usize) {
 async fn writes_during(queue: &Handle, other: impl Future<Output = ()>) -> String {
     let (begun, is_over) = (Instant::now(), Arc::new(AtomicBool::new(false)));
     let (queue, ends, runtime) = (queue.clone(), Arc::clone(&is_over), tokio::runtime::Handle::current());
-    // The timers of tokio would add up to a millisecond.
+    // A blocking thread sets the pace, because the timers of tokio would add up to a millisecond.
     let writer = tokio::task::spawn_blocking(move || {
         let (sender, writes) = std::sync::mpsc::channel();
         for due in (0..).map(|count| begun + count * PACE).take_while(|_| !ends.load(Ordering::Relaxed)) {
@@ -167,7 +167,7 @@ fn measure(mib: &str) {
             // The store then has transactions that are not durable.
             set[0].ask("write briefly");
             let mut old = set.pop().unwrap();
-            // Waiting closes its input.
+            // For an orderly end, `wait` closes the member's input. Otherwise the drop kills it.
             assert!(!is_orderly || old.0.wait().unwrap().success());
             drop(old);
             let begun = Instant::now();

@@ -9,8 +9,8 @@ use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDe
 use rsl_core::replicated::{Batch, DiskApplication, Notes, Position, Snapshot, StoreResult};
 use serde::{Deserialize, Serialize};
 
-/// The end of a job's lease in milliseconds, or 0 while it waits, and the position of the command that added
-/// it. So the oldest waiting job sorts first, and each lease has another ticket.
+/// A job's key: the end of its lease in milliseconds (0 while it waits), then the decree and index of the
+/// command that added it. So the oldest waiting job sorts first, and each lease has a new ticket.
 pub type Ticket = (u64, u64, u32);
 pub type Job = (Ticket, String);
 
@@ -96,8 +96,9 @@ impl DiskApplication for Queue {
 
     fn apply(&mut self, batch: Batch<'_, Command, Answer>) -> StoreResult<()> {
         let now = u64::try_from(batch.time().duration_since(UNIX_EPOCH)?.as_millis())?;
-        // The log is durable already, and repeats what a crash takes.
+        // No sync is needed, because the log replays what a crash loses.
         self.change(Durability::None, |jobs| {
+            // Jobs whose lease has expired wait again.
             let over = jobs.extract_if(FIRST_LEASE..(now + 1, 0, 0), |_, _| true)?;
             let over = over.map(|job| job.map(|(ticket, text)| (ticket.value(), text.value().to_owned())));
             for ((_, decree, index), text) in over.collect::<Result<Vec<Job>, _>>()? {

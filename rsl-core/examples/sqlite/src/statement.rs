@@ -89,6 +89,8 @@ impl Transaction {
         }
     }
 
+    /// Undoes the failed statement. If SQLite has rolled back the whole transaction, repeats the accepted
+    /// ones.
     fn undo(&self) -> Result<()> {
         if !self.db.is_autocommit() {
             return self.db.execute_batch("rollback to statement; release statement");

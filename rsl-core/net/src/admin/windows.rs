@@ -51,6 +51,7 @@ fn claim(path: &Path) -> io::Result<File> {
         match options.open(path) {
             Err(error) if is_held(&error) && begun.elapsed() < BUSY => std::thread::sleep(ACCEPT_PAUSE),
             Err(error) if is_held(&error) => {
+                // If even this open for reading fails, the holder is no mere reader.
                 if options_for(path)?.share_mode(NO_OTHER_WRITER).open(path).is_err() {
                     return Err(io::Error::new(io::ErrorKind::AddrInUse, "a running process has it"));
                 }
@@ -124,6 +125,7 @@ impl Listener {
 /// Connects to the pipe whose name is stored in the file at `path`, and sets `timeout` for reads and writes.
 pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "no replica listens there");
+    // A sharing violation is the good case: it shows that a replica holds the file open for writing.
     match options_for(path)?.share_mode(NO_OTHER_WRITER).open(path) {
         Err(error) if is_held(&error) => {}
         Err(error) => return Err(error),

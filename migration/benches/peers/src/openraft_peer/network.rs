@@ -27,7 +27,7 @@ use crate::mesh::address;
 
 const PORT: u16 = 23_400;
 
-/// A node works on so many calls at a time.
+/// The most calls that a node handles concurrently.
 const WINDOW: usize = 256;
 
 type Failure = RPCError<Types>;
@@ -122,7 +122,8 @@ impl Network {
 }
 
 impl Way {
-    /// An error ends the tasks of the connection, and with them its calls.
+    /// Spawns a task that writes the calls, and one that pairs each answer with the oldest waiting caller. An
+    /// error ends these tasks, and fails their calls.
     fn over((mut from, mut to): Halves) -> Way {
         let (way, mut calls) = mpsc::unbounded_channel::<(Vec<u8>, oneshot::Sender<Vec<u8>>)>();
         let (sent, mut callers) = mpsc::unbounded_channel();

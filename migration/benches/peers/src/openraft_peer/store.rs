@@ -30,7 +30,7 @@ type Entries = Arc<Mutex<Vec<EntryOf<Types>>>>;
 
 #[derive(Clone)]
 pub struct Log {
-    /// By their index.
+    /// All entries. An entry's log index is its index here.
     entries: Entries,
     vote: Arc<Mutex<Option<VoteOf<Types>>>>,
     /// To the thread that syncs, so that the tasks of the node continue meanwhile.

@@ -16,6 +16,7 @@ use crate::tool::inspect::log::ChecksumState;
 /// Legacy cannot allocate memory for a vote longer than this [HARD-8].
 const LARGEST_VOTE: u32 = 0xFFFF_F000;
 
+/// Why a checkpoint is not loaded: legacy skips it, legacy crashes on it, or this tool cannot read it.
 pub(super) enum Refusal {
     Refused(String),
     Dies(String),
@@ -46,7 +47,8 @@ pub(crate) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Opens and loads a checkpoint as a legacy replica would.
+/// Opens and loads a checkpoint as a legacy replica would. `host` says that the application is the reference
+/// host.
 pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal> {
     let refused = |why: String| Refusal::Refused(why);
     let checkpoint = match Checkpoint::open(path) {

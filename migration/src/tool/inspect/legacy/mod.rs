@@ -105,6 +105,7 @@ fn explain(stop: Stop<BadFile>) -> (Outcome, String) {
 
 struct Reader<'a> {
     dir: &'a WorkingDir,
+    /// The application is the reference host, so it is known which states it accepts.
     host: bool,
     notes: Vec<String>,
 }
@@ -155,6 +156,8 @@ impl Files for Reader<'_> {
                 Reading::Fails(why) => return Err(BadFile::Fails(format!("{at}: {why}"))),
                 Reading::Dies(why) => return Err(BadFile::Dies(format!("{at}: {why}"))),
             };
+            // `said` is the size that the decoded message implies. Legacy asserts that the record has that
+            // size.
             let (kind, said) = match &record.body {
                 Body::Message(Message::Vote(vote)) => (Kind::of_vote(vote), entry.len),
                 Body::Message(message @ Message::Prepare(_)) => {
@@ -173,6 +176,7 @@ impl Files for Reader<'_> {
     }
 }
 
+/// What legacy's reader makes of an entry: a record, the end of the log, a failed start or a crash.
 enum Reading<'a> {
     Record(&'a Record),
     End(String),
