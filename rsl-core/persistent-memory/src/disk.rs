@@ -80,7 +80,9 @@ impl Disk for PersistentMemory {
 }
 
 struct MappedFile {
+    /// Serves the reads, and the writes outside of the mapping.
     inner: Arc<dyn DiskFile>,
+    /// A second handle of the same file, from which the mapping is made.
     file: File,
     map: OnceLock<Map>,
     /// Whether something was written outside of the mapping since the last sync.

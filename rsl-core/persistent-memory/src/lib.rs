@@ -7,7 +7,7 @@
 //! | `map.rs` | the mapping of a file |
 //! | `flush.rs` | the instructions that write cache lines back |
 //!
-//! It works on Linux on x86-64 and ARM64. Elsewhere opening a file fails with an error that says so.
+//! It works on Linux on x86-64 and ARM64. Elsewhere a file's first sync fails with an error that says so.
 
 mod disk;
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]

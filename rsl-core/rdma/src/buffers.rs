@@ -15,7 +15,7 @@ pub(crate) const SIZE: usize = LENGTH as usize;
 
 /// Buffers of [`SIZE`] bytes, registered with the card.
 ///
-/// While the card has a buffer, this side does not touch it. The queue pair counts who has which.
+/// A buffer must not be accessed while it is posted to the card. The queue pair tracks which ones are.
 pub(crate) struct Buffers {
     // The registration ends before the memory is freed.
     region: Arc<MemoryRegion>,
@@ -50,7 +50,7 @@ impl Buffers {
         (self.region.lkey(), first.get() as u64)
     }
 
-    /// The bytes of a buffer that the card does not have.
+    /// The bytes of a buffer, which must not be posted to the card.
     pub(crate) fn bytes(&mut self, index: usize) -> &mut [u8] {
         let buffer = &mut self.memory[index * SIZE..][..SIZE];
         // SAFETY: `UnsafeCell<u8>` has the layout of `u8`, and `buffer` is borrowed for as long as the

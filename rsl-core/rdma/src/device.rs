@@ -18,6 +18,7 @@ pub(crate) struct Port {
     pub(crate) context: Arc<DeviceContext>,
     pub(crate) domain: Arc<ProtectionDomain>,
     pub(crate) number: u8,
+    /// The port's RDMA address (global identifier), and its index in the card's table of addresses.
     pub(crate) gid: Ipv6Addr,
     pub(crate) gid_index: u8,
     /// The address in an InfiniBand subnet; 0 with Ethernet.

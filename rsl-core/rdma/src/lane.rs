@@ -1,8 +1,8 @@
 //! A stream of bytes over a queue pair.
 //!
-//! The peer must have a buffer ready for each message. So both sides count the buffers of the other one: each
-//! message says how many have become free since the last one. When there is nothing else to say, an empty
-//! message does.
+//! The peer must have a buffer ready for each message. So each side counts the other's free receive buffers
+//! (*credits*). A message uses one credit, and says how many buffers its sender has freed since its last
+//! message. A side without data to send returns the credits in an empty message.
 
 use std::io::{self, IoSlice};
 use std::net::Ipv6Addr;
@@ -21,7 +21,7 @@ use crate::queue_pair::{Arrived, DEPTH, Peer, QueuePair};
 
 /// The first bytes of the address of such a lane.
 const KIND: [u8; 4] = *b"RC 1";
-/// The buffers that have to be free before an empty message says so.
+/// Once this many receive buffers are freed, an empty message returns their credits.
 const WORTH_SAYING: u32 = DEPTH / 2;
 
 /// One end of a lane.
@@ -30,9 +30,9 @@ pub(crate) struct RdmaLane {
     pair: QueuePair,
     source: Events,
     own: Peer,
-    /// The buffers that the peer has ready. The last one is for an empty message.
+    /// The receive buffers that the peer has ready. The last one is reserved for an empty message.
     credits: u32,
-    /// The buffers that have become free here, and the peer does not know.
+    /// The receive buffers that were freed here since the last message to the peer.
     freed: u32,
     /// The message that is being read, and how much of it was read.
     current: Option<(Arrived, usize)>,
@@ -48,8 +48,8 @@ impl RdmaLane {
         Ok(RdmaLane { pair, source, own, credits: DEPTH, freed: 0, current: None })
     }
 
-    /// Takes note of what has arrived: credits and bytes. Returns false if there is nothing new; an event
-    /// follows then.
+    /// Polls for completions, and adds the credits of the new messages. Returns false if nothing has
+    /// completed. The next completion then wakes the event loop.
     fn progress(&mut self) -> io::Result<bool> {
         let before = self.pair.arrived.len();
         if !self.pair.poll()? && self.pair.is_idle()? {
@@ -74,6 +74,7 @@ impl RdmaLane {
         self.tell()
     }
 
+    /// Returns the credits in an empty message, if enough have accumulated.
     fn tell(&mut self) -> io::Result<()> {
         if self.freed >= WORTH_SAYING && self.credits > 0 && self.pair.free() > 0 {
             self.send(|_| 0)?;
@@ -125,7 +126,7 @@ impl Lane for RdmaLane {
         let mut left: &[u8] = &[];
         let mut total = 0;
         while !left.is_empty() || rest.peek().is_some() {
-            // One of each is for an empty message.
+            // Keep one credit and one send buffer, so that this side can always return credits.
             if self.credits < 2 || self.pair.free() < 2 {
                 if total > 0 {
                     break;
@@ -136,6 +137,7 @@ impl Lane for RdmaLane {
                 self.tell()?;
                 continue;
             }
+            // Fill one message from as many slices as fit. `left` is the unsent part of the current slice.
             total += self.send(|message| {
                 let mut length = 0;
                 while length < message.len() {
@@ -176,7 +178,7 @@ impl Lane for RdmaLane {
     }
 }
 
-/// The queue pair at an address of this kind.
+/// Decodes a lane's address. `None` if it belongs to another kind of lane.
 fn read(address: &LaneAddress) -> Option<Peer> {
     let bytes = &address.0;
     let number = |from: usize| bytes[from..].first_chunk().copied().map(u32::from_le_bytes);

@@ -33,9 +33,11 @@ const SENDING: u64 = 1 << 32;
 /// attempts. Some drivers take 7 for no limit.
 const ACKNOWLEDGED: u8 = 14;
 const ATTEMPTS: u8 = 6;
-/// Some cards wait longer than they are told. A primary without a majority steps down after some seconds.
+/// The connection fails if no send completes for this long. Some cards retry for longer than they are told,
+/// and a primary without a majority steps down after some seconds.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
-/// The peer always has a buffer ready, so that this never applies: wait 0.64 ms, six times.
+/// The timer code (0.64 ms) and the number of retries if the receiver has no buffer ready. The lane's flow
+/// control prevents that case.
 const NOT_READY: (u8, u8) = (12, 6);
 const HOPS: u8 = 64;
 
@@ -54,20 +56,21 @@ pub(crate) struct Peer {
 pub(crate) struct Arrived {
     pub(crate) buffer: usize,
     pub(crate) length: usize,
-    /// The number that the peer has sent with it.
+    /// The message's immediate data, in which the lane returns credits.
     pub(crate) number: u32,
 }
 
-/// A reliable connection. The card has the receive buffers that are in neither `arrived` nor the hands of the
-/// caller, and the send buffers that are not in `free`.
+/// A reliable connection. The card owns a send buffer unless it is in `free`. It owns a receive buffer from
+/// the call of `receive` until the buffer appears in `arrived`.
 #[derive(Debug)]
 pub(crate) struct QueuePair {
-    // It ends before the memory that it uses.
+    // Declared first, so that it is dropped before the buffers that it uses.
     pair: OnDevice<BasicQueuePair>,
     completions: OnDevice<Arc<BasicCompletionQueue>>,
     channel: OnDevice<Arc<CompletionChannel>>,
     /// Whether an event will be reported: the next completion causes one, or has done so already.
     is_armed: bool,
+    /// The number of the local port, and the index of its address.
     port: (u8, u8),
     pub(crate) receiving: Buffers,
     pub(crate) sending: Buffers,
@@ -76,7 +79,7 @@ pub(crate) struct QueuePair {
     lengths: Vec<usize>,
     /// The number of bytes that have arrived at the peer.
     pub(crate) confirmed: u64,
-    /// Since when the card has not reported the next message as sent.
+    /// When the wait for the next send completion began. `None` if no send is pending.
     waits_since: Option<Instant>,
     pub(crate) arrived: VecDeque<Arrived>,
 }
@@ -179,7 +182,8 @@ impl QueuePair {
         self.free.len()
     }
 
-    /// Sends a message that `fill` writes, with a number. There must be a free buffer.
+    /// Sends a message, with `number` as its immediate data. `fill` writes the message and returns its
+    /// length. There must be a free buffer.
     pub(crate) fn send(&mut self, number: u32, fill: impl FnOnce(&mut [u8]) -> usize) -> io::Result<usize> {
         let buffer = self.free.pop().ok_or(io::ErrorKind::WouldBlock)?;
         let length = fill(self.sending.bytes(buffer));
@@ -255,8 +259,8 @@ impl QueuePair {
         Ok(!self.poll()?)
     }
 
-    /// Takes the events that were reported. An event must not be taken before, because the one who waits
-    /// would miss it.
+    /// Consumes the channel's events. Call this only after the event loop has reported them, because it would
+    /// otherwise miss its wake-up.
     pub(crate) fn take_events(&mut self) {
         let (mut queue, mut context) = (ptr::null_mut(), ptr::null_mut());
         // SAFETY: channel and queue are alive; the channel does not block, and belongs to this queue alone.

@@ -15,6 +15,7 @@ fn a_busy_primary_stays_in_office() {
     let mut promotions = 0;
     for seed in 0..20 {
         let mut plan = Plan::new(seed, Profile::Ci);
+        // Use only sets of at least three, in which every machine is a member from the start.
         if plan.initial < 3 || plan.initial != plan.versions.len() || plan.bootstrap {
             continue;
         }

@@ -51,7 +51,8 @@ impl Checksums {
         checksums
     }
 
-    /// Adds the next decree, with its checksum. Returns the new running checksum.
+    /// Adds the next decree, with its checksum. After a gap, the sum begins anew. Returns the new running
+    /// checksum.
     pub(crate) fn add(&mut self, decree: Decree, checksum: u64) -> u64 {
         if decree.follows(self.last.0) {
             self.keep(decree, self.last.1.wrapping_add(term(decree, checksum)));
@@ -102,6 +103,7 @@ impl Checksums {
         sums
     }
 
+    /// The running checksum after `decree`, if it is still kept.
     pub(crate) fn after(&self, decree: Decree) -> Option<u64> {
         if decree == self.first {
             return Some(0);
@@ -120,6 +122,7 @@ pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
 /// Compares this replica's checksums with another member's. Returns `None` unless both have checksums for at
 /// least two common decrees.
 pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
+    // The two sums may have begun at different decrees. Their difference stays constant while they agree.
     let mut common =
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));
     let (first, offset) = common.next()?;

@@ -24,7 +24,7 @@ pub(crate) const fn span_of((first, last): (Decree, Decree)) -> Span {
     (end_of(first.previous()), end_of(last))
 }
 
-/// A position and a running checksum, without the padding of a [`Position`].
+/// A command's decree and index, and the running checksum after it. A [`Position`] would add padding.
 #[derive(Clone, Copy, Debug)]
 struct Entry(Decree, u32, u32);
 
@@ -71,6 +71,7 @@ impl CommandChecksums {
         self.entries.partition_point(|entry| entry.position() <= at)
     }
 
+    /// The running checksum after the commands up to `at`. `None` outside of the covered range.
     fn after(&self, at: Position) -> Option<u32> {
         let last = self.count(at).checked_sub(1)?;
         if at.decree > self.reached {
@@ -93,6 +94,7 @@ impl CommandChecksums {
     /// Compares another member's checksums with this member's, and returns the first span in which the
     /// answers differ.
     pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
+        // The difference between the two sums stays constant while the answers agree.
         let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
         for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {
             if offset(pair[0])? != offset(pair[1])? {

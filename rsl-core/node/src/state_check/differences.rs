@@ -18,6 +18,7 @@ const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 /// What this replica knows about a peer's current process.
 #[derive(Debug)]
 struct Peer {
+    /// The random id of the process.
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
@@ -45,6 +46,7 @@ impl Differences {
         self.peers.retain(|member, _| members.contains(*member));
     }
 
+    /// Stores a peer's newest checksums. Earlier results are kept only if they concern the same process.
     pub(crate) fn hear(
         &mut self,
         now: Instant,
@@ -82,6 +84,7 @@ impl Differences {
     /// qualify, and the list that starts earliest is chosen. The result is empty if no list qualifies, or if
     /// another qualifying list contradicts the chosen one.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
+        // A list is complete only if it includes the initial hash, which is 0.
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
         let mut samples = self.peers.values().map(|peer| &peer.sample).filter(reaches);
@@ -120,6 +123,7 @@ impl Differences {
         let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
+        // This replica is wrong if the members that differ from it agree with each other and are a majority.
         let is_of_majority = |one: MemberId| {
             let agrees = |other| !samples_differ(&self.peers[&one].sample, &self.peers[&other].sample);
             members.has_majority(|other| different(other).is_some() && agrees(other))
@@ -128,6 +132,7 @@ impl Differences {
         if let Some(decrees) = refuting.map(|(_, (decrees, _))| decrees).min_by_key(|(_, last)| *last) {
             return Some(Difference::Own(decrees));
         }
+        // Otherwise the peer is wrong, if a majority agrees with this replica in the disputed decrees.
         let judge = |(other, ((first, last), since)): (MemberId, (Decrees, Instant))| {
             let agrees = |peer: &Peer| {
                 peer.different.is_none() && peer.same.is_some_and(|(from, to)| from <= first && last <= to)

@@ -16,6 +16,7 @@ const STORED_HASHES: usize = 128;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// A sparse sample of the hashes, which reaches back to where hashing began.
     sums: Checksums,
     /// One hash for each decree that is still readable from the log, oldest first.
     all: VecDeque<u64>,
@@ -143,6 +144,7 @@ impl History {
     /// before `from`.
     pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
         let own = self.proof(from);
+        // The upper halves say where hashing began. The hashes are comparable only if those are equal.
         own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof
     }
 }

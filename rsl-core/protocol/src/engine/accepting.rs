@@ -47,6 +47,7 @@ impl Engine {
                 // The log has this vote already, so the replica acknowledges its newest vote again.
                 unanswered = Some(from);
             } else if place == Place::Old {
+                // Refuse only if the sender is outdated. A vote for the previous decree may just be late.
                 if position.ballot < self.cx.promised || position.decree.next() < current.decree {
                     self.out.answer_not_accepted(&self.cx, &from, 0);
                 }
@@ -116,6 +117,7 @@ impl Engine {
         self.stand_after_relinquish();
     }
 
+    /// Makes an election due now, or after the head start of a named successor.
     pub(super) fn stand_after_relinquish(&mut self) {
         match self.handover.head_start(&self.cx) {
             Some(wait) => self.leadership.set_timer(
@@ -201,6 +203,8 @@ impl Engine {
         // the newest vote, and the primary may need that member for a majority.
         let is_in_flight =
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
+        // A late refusal concerns an earlier vote. A member is shut out if it is not ahead, and only its
+        // higher promise keeps it from accepting votes.
         let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
         let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
         // As in the legacy library, a primary steps down when a member first refuses a vote in flight. With
@@ -212,6 +216,7 @@ impl Engine {
             return self.on_higher_promise(header.member, claim);
         }
         if is_late {
+            // A candidate still learns from it that this member will never promise the present ballot.
             if self.cx.role == Role::Preparing
                 && position.ballot > self.cx.promised
                 && self.claims.may_act_on(&self.cx, header.member, Subject::Refusal)

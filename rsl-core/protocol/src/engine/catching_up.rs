@@ -27,12 +27,14 @@ impl Engine {
         self.checkpoints.copy_wanted_checkpoint(&self.cx, &mut self.out, learn, &response.log);
         let source = Source { member: header.member, learn, log: response.log };
         let current = self.cx.accepted.position();
+        // The answer is stale if this replica has accepted another vote since it asked.
         if !response.query.is_same(&current) {
             return;
         }
         match self.cx.role {
             Role::Primary | Role::Inactive => {}
             Role::Secondary | Role::Preparing => {
+                // If the member is exactly one decree ahead, fetch that vote without a status round.
                 let next = header.decree.follows(current.decree) && header.ballot >= current.ballot;
                 let believed = self.claims.may_act_on(&self.cx, header.member, Subject::Position)
                     && !self.learner.avoids(&self.cx, header.member);
@@ -72,6 +74,7 @@ impl Engine {
                 self.learner.learn_from(&self.cx, &mut self.out, &self.acceptor, source, decree);
             }
             RoundOutcome::CopyState(source) => self.copy_state(source),
+            // There is nothing to fetch. The remaining arms decide whether an election may follow now.
             RoundOutcome::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
             RoundOutcome::UpToDate { .. } if self.awaits_non_voter() => {}
             RoundOutcome::UpToDate { .. } if self.admission.asks_non_voters(&self.cx) => {
@@ -159,6 +162,7 @@ impl Engine {
         }
     }
 
+    /// Checks one fetched record, and logs it as if it had arrived in a message.
     fn learn(&mut self, record: Record) -> Learned {
         if let Err(why) = self.learner.check_record(&self.cx, &self.acceptor, &record) {
             return Learned::Failed(why);
@@ -203,6 +207,8 @@ impl Engine {
         }
     }
 
+    /// Handles the end of a fetch of votes, of a checkpoint that replaces this replica's state, or of a
+    /// checkpoint that a primary copies in the background.
     pub(super) fn on_fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {
         if self.learner.fetches_votes(fetch) {
             let empty = matches!(outcome, FetchOutcome::VotesEnded { empty: true });
@@ -221,8 +227,9 @@ impl Engine {
         }
     }
 
-    /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error,
-    /// and starts another round of status queries [XFER-11] [XFER-15].
+    /// Decides what to do after a fetch of votes has ended. `caught_up` means that the fetch has reached its
+    /// goal, and `empty` that the source had no usable records. Reaching the end of the stream is not an
+    /// error, and starts another round of status queries [XFER-11] [XFER-15].
     fn end_learning(&mut self, caught_up: bool, empty: bool) {
         let Some(sequel) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, empty) else {
             return;

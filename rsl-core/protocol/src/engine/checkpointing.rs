@@ -122,6 +122,7 @@ impl Checkpointing {
         prng: &mut Prng,
         now: Instant,
     ) -> Checkpointing {
+        // The time that had passed since the last checkpoint before the restart counts too [XFER-32].
         let due_at = next_due(settings, FIRST_CHECKPOINT_PERCENT, prng, now).map(|due| {
             let earlier = due - disk.checkpoint_lag;
             if earlier > now { earlier } else { due }
@@ -186,6 +187,8 @@ impl Checkpointing {
             .is_some_and(|offer| offer.checkpointed_decree < self.current().0 || offer.checkpoint_size == 0)
     }
 
+    /// Sets what this replica offers in place of damaged files. If the newest checkpoint is among them, also
+    /// requests a new one.
     pub(super) fn substitute(&mut self, cx: &Context, offer: Option<LogRange>) {
         self.substitute = offer;
         // A candidate may be a primary whose state holds uncommitted changes [V7-42].
@@ -311,6 +314,7 @@ impl Checkpointing {
         }
         self.has_turn = (has_turn || has_waited) && !gives_back;
         let is_due = !gives_back && self.wanted_save(cx.now).is_some_and(|at| at <= cx.passed);
+        // An application that is saving or has nothing to execute does not count as hung.
         let is_inside_save = !self.is_aside && self.saving.front().is_some_and(|at| *at <= cx.executed);
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
@@ -335,6 +339,7 @@ impl Checkpointing {
         // be impossible until another member has copied one.
         let is_first =
             (!self.exists() || self.is_withdrawn()) && self.ordered.is_some() && cx.role != Role::Secondary;
+        // The permission comes with a heartbeat, which not every primary sends and version 1 cannot carry.
         let is_free = cx.role == Role::Primary
             || is_first
             || subscription.primary_gives_no_heartbeats(cx)
@@ -371,6 +376,7 @@ impl Checkpointing {
         self.free_space = bytes;
     }
 
+    /// Whether a damaged log or checkpoint still waits for the checkpoint that replaces it.
     pub(super) fn is_replacing_files(&self, cx: &Context) -> bool {
         self.current().0.next() < cx.log.renewed_from() || self.is_withdrawn()
     }
@@ -435,6 +441,7 @@ impl Checkpointing {
             return;
         }
         let at = self.state_to_save(cx);
+        // The checkpoint includes the vote after `at`. If that is committed, the driver has it already.
         let next_vote = if at == cx.passed {
             let Some(next) = window.vote_at(cx, at.next()) else { return };
             Some(next.clone())

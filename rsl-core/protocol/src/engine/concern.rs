@@ -42,6 +42,7 @@ impl Engine {
             Event::Message { message: Message::VoteAccepted(_), .. } if self.pace.stands_still(&self.cx) => {
                 Concern::Everything
             }
+            // A late acknowledgement of a vote that is already committed.
             Event::Message { message: Message::VoteAccepted(ack), .. }
                 if leads && ack.ballot == self.cx.promised && ack.decree == self.cx.passed =>
             {

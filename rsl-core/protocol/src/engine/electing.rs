@@ -106,6 +106,8 @@ impl Engine {
         if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_busy() {
             return;
         }
+        // The replica may vote from now on. It answers a Prepare that has waited, or resumes its status
+        // round.
         if self.admission.has_founded() {
             self.leadership.set_timer(&self.cx, &self.subscription, Reason::Founded);
         }
@@ -150,12 +152,14 @@ impl Engine {
         }
     }
 
+    /// Stops participating, because this replica has executed other requests than a majority.
     pub(super) fn on_differs(&mut self) {
         self.cx.differs = true;
         self.learner.abandon_transfer(&mut self.out);
         self.deactivate();
     }
 
+    /// Records whether the application's state contradicts the log. If so, this replica must not lead.
     pub(super) fn on_refuted(&mut self, is_refuted: bool) {
         self.cx.is_refuted = is_refuted;
         // Restart the status round even if one is already running, because the running round could lead to an
@@ -165,6 +169,7 @@ impl Engine {
         }
     }
 
+    /// Restores the highest promise that this replica may have lost, and lets it vote once that is durable.
     fn end_loss(&mut self, reason: RareBranch) {
         reason.reached();
         if let Some(prepare) = self.admission.promise_to_restore(&self.cx, &mut self.out, &self.acceptor) {
@@ -201,6 +206,7 @@ impl Engine {
         if self.answers_rival() {
             return;
         }
+        // If the highest promised ballot is this replica's own, there is no other primary to wait for.
         let own_ballot = self.cx.promised.member == self.cx.settings.member;
         if self.leadership.election_is_due(&self.cx) || own_ballot {
             // A draining replica accepts no more requests, so it leaves leadership to the other
@@ -248,6 +254,7 @@ impl Engine {
         if self.cx.log_hangs() {
             return false;
         }
+        // A sole voter that is already primary only succeeds itself.
         let succeeds = self.proposer.is_primary() && self.cx.decides_alone();
         self.cx.settings.promote_while_catching_up
             || succeeds
@@ -389,6 +396,8 @@ impl Engine {
         }
     }
 
+    /// Begins a handover. An ordered one first lets `member` catch up, if heartbeats can report its progress.
+    /// Any other holds back the requests at once.
     pub(super) fn hand_over_to(&mut self, member: MemberId, cause: Cause) {
         if !self.handover.may_begin(&self.cx, &self.proposer, member) {
             return;
@@ -403,6 +412,7 @@ impl Engine {
         }
     }
 
+    /// Holds back the requests and gives up the lease, so that `successor` can be elected.
     pub(super) fn hold_for(&mut self, successor: MemberId, round_trip: Duration) {
         self.handover.hold(&self.cx, successor, round_trip);
         self.give_up_lease();

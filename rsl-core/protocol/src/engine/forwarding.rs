@@ -78,6 +78,7 @@ pub(super) struct Forwarder {
     /// The batches of requests that were forwarded to the primary of `term`, keyed by batch number.
     sent: BTreeMap<u64, Batch>,
     term: Term,
+    /// The number of the last batch of `term`.
     last: u64,
     /// The term whose primary has reported that it accepts no more forwarded requests.
     ended: Option<Term>,
@@ -92,6 +93,7 @@ pub(super) struct Forwarder {
     learned: Decree,
     /// No request expires before this time.
     expires_at: Option<Instant>,
+    /// The requests that have ended without a result, until the driver takes them.
     returned: Vec<(Write, Fate)>,
     /// Whether new requests have arrived since the last call of the engine.
     has_news: bool,
@@ -186,6 +188,7 @@ impl Forwarder {
         self.open().count() < cx.settings.limits.forwarded_batches
     }
 
+    /// Marks this batch and all earlier ones as received, because the primary accepts batches only in order.
     fn arrived(&mut self, number: u64) {
         let earlier = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.has_arrived);
         for (_, batch) in earlier {
@@ -259,6 +262,8 @@ impl Forwarder {
         !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.has_room(cx)
     }
 
+    /// Resolves the batches of an ended term, expires requests, resends unconfirmed batches, and sends new
+    /// ones.
     pub(super) fn run(
         &mut self,
         cx: &Context,
@@ -328,6 +333,8 @@ impl Forwarder {
             || fence(cx, proposer, subscription).is_some_and(|fence| cx.passed >= fence)
     }
 
+    /// Moves to the current term. Each unanswered request is queued again, unless a request with the same
+    /// bytes was committed.
     fn close_term(&mut self, cx: &Context) {
         let term = cx.term();
         while let Some(number) = self.sent.keys().next_back().copied() {
@@ -374,6 +381,7 @@ impl Forwarder {
     fn send_batch(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer, number: u64) {
         let Some(batch) = self.sent.get(&number) else { return };
         let batch = Forward { id: BatchId { run: cx.run, number }, requests: batch.payloads.clone() };
+        // The resend timer runs for the oldest unconfirmed batch.
         if self.open().last() == Some(number) {
             self.resend_at = cx.now + cx.election_delay;
         }
@@ -410,6 +418,7 @@ impl Forwarder {
             Named::ForwardPlaced(_, Placement { decree, batches }) => {
                 for (id, index) in batches.into_iter().filter(|(id, _)| id.run == run) {
                     self.arrived(id.number);
+                    // A committed decree has already gone to the application, without this batch's tokens.
                     if decree <= cx.passed {
                         self.give_back(id.number, Fate::Unknown);
                     } else if let Some(batch) = self.sent.get_mut(&id.number) {
@@ -464,6 +473,7 @@ impl Forwarder {
         // vote may hide that under the old ballot [V7-39].
         let may_be_replaced = decree <= self.learned && cx.term() != self.term;
         let is_proposal = term == self.term && !may_be_replaced;
+        // Check each batch that was placed in this decree against the requests that are really there.
         let placed = self.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
         let placed: Vec<_> = placed.filter(|(_, (at, _))| *at == decree).collect();
         tokens.resize_with(requests.len(), || RequestToken::OTHER);

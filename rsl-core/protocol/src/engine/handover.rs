@@ -117,6 +117,7 @@ struct Successor {
 }
 
 impl Successor {
+    /// Sends `TakeOver` once for each newest vote, and repeats it for the length of one round trip.
     fn tell(&mut self, cx: &Context, out: &mut Emitter, is_repeat_due: bool) {
         let newest = cx.accepted.position();
         let first_at = match self.told {
@@ -247,6 +248,7 @@ impl Handover {
             self.asks_at = Some(cx.now + ASK_AGAIN);
             return out.ask_for_leadership(cx, Named::PreferredTransferRequest);
         }
+        // The member that `spread_primary` picks asks with a growing backoff, which it forgets after a while.
         self.asks_at = Some(cx.now + STEADY);
         let last = self.asked.filter(|(at, _)| cx.now.since(*at) < 2 * LONGEST_BACK_OFF);
         if last.is_none_or(|(at, pause)| cx.now >= at + pause) && is_spread_primary(cx) {
@@ -331,6 +333,7 @@ impl Handover {
         // empty vote, which a draining primary never proposes, so the queued requests would be blocked for
         // ever.
         self.outbids &= !proposer.is_draining();
+        // First phase: the successor applies its backlog while the writes continue.
         if let Some(catch_up) = &mut self.catch_up {
             if cx.now >= catch_up.gives_up_at() {
                 let member = catch_up.member;
@@ -340,6 +343,7 @@ impl Handover {
                 catch_up.brake = None;
             }
         }
+        // Second phase: the requests are held back until the successor has every vote and takes over.
         let Some(successor) = &mut self.successor else { return };
         let is_repeat_due = successor.repeats_at.take_if(|at| *at <= cx.now).is_some();
         let member = successor.member;

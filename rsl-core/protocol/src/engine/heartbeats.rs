@@ -85,6 +85,7 @@ impl Heartbeats {
     }
 
     pub(super) fn on_subscribe(&mut self, cx: &Context, member: MemberId) {
+        // Heartbeats travel in the primary cookie, which version 1 lacks.
         if cx.role == Role::Primary && cx.version.has_primary_cookie() {
             self.subscribers.get_or_insert(member, Subscriber::default()).heard_at = cx.now;
             self.next_at = cx.now;
@@ -173,6 +174,7 @@ impl Heartbeats {
         let lately = cx.lately();
         self.subscribers.retain(|_, known| now.since(known.heard_at) < lately);
         self.saver.take_if(|saver| !self.subscribers.contains_key(saver));
+        // The timestamp identifies the heartbeat, so it must rise even if the clock has not.
         self.last = now.max(Instant(self.last.0 + 1));
         self.next_at = now + cx.heartbeat_period();
         if is_idle {
@@ -201,6 +203,8 @@ impl Heartbeats {
         if passed <= *told {
             return;
         }
+        // The commit of the fence is announced at once, because it settles the requests that members have
+        // forwarded to an earlier primary.
         let is_due =
             cx.now >= *tells_at.get_or_insert(cx.now + CHOSEN_DELAY) || Some(passed) == proposer.fence(cx);
         for (member, known) in subscribers.iter_mut() {

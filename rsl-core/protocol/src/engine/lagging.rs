@@ -65,6 +65,7 @@ impl LaggingMembers {
     /// Updates a lagging member's position from its reply, even if that member is in another configuration.
     pub(super) fn on_response(&mut self, cx: &Context, from: &Origin, response: &InquiryResponse) {
         let header = &response.status.header;
+        // The inquiries of `poll` have the number 0.
         if response.number != 0 || !cx.is_peer(header.member, from) {
             return;
         }

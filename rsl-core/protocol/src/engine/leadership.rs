@@ -259,6 +259,7 @@ impl Leadership {
         is_due(self.status_round_at, cx.now)
     }
 
+    /// Buffers another candidate's Prepare, unless a recent one with a higher ballot is buffered already.
     pub(super) fn keep_rival(&mut self, cx: &Context, from: &Origin, prepare: &Prepare) {
         self.rival.take_if(|(_, known, at)| {
             known.header.ballot <= prepare.header.ballot || cx.now.since(*at) >= cx.election_delay

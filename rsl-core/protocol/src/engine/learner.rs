@@ -144,6 +144,7 @@ impl Learner {
         self.silent.avoids(cx, member)
     }
 
+    /// Records that the source of `fetch` has timed out.
     pub(super) fn on_silence(&mut self, cx: &Context, fetch: FetchId) {
         let learning = self.learning.as_ref().map(|learning| (learning.fetch, learning.source));
         let copying = self.copying.map(|(fetch, source, _)| (fetch, source));
@@ -246,6 +247,7 @@ impl Learner {
         window: &LogWindow,
         cached: Option<Decree>,
     ) -> RoundOutcome {
+        // If the members that claim to be ahead cannot serve anything, ignore them and choose again.
         loop {
             match self.choose_source(cx, prng, claims, window, cached) {
                 Ok(outcome) => return outcome,
@@ -276,6 +278,8 @@ impl Learner {
         cached: Option<Decree>,
     ) -> Result<RoundOutcome, Vec<MemberStatus>> {
         let current = cx.accepted.position();
+        // First separate the answers that count from those of members that are ahead but ignored. A member is
+        // silent if a recent fetch from it has timed out.
         let split = |takes_silent: bool| -> (Vec<MemberStatus>, Vec<MemberStatus>) {
             self.answers.values().copied().partition(|answer| {
                 !window.is_ahead(cx, &answer.newest)
@@ -298,6 +302,7 @@ impl Learner {
         if self.is_busy() || !is_majority(&answers) {
             return Ok(RoundOutcome::Undecided);
         }
+        // `live` is the first cached vote that the log lacks. It shows that a primary is sending votes.
         let live = cached.filter(|first| *first > current.decree);
         let serves_log = |answer: &&MemberStatus| {
             answer.log.min_decree_in_log <= asks_from(cx, window, answer) && self.has_log(answer.member)
@@ -320,6 +325,7 @@ impl Learner {
             answers.iter().filter(serves_log).filter(ahead_of(reference)).copied().collect()
         };
         let may_come = self.answers.len() < cx.peers.len();
+        // The best source is a log that reaches the cached votes, and the next best is any log that is ahead.
         let mut usable = match live {
             Some(first) => sources(Position::new(first.previous(), current.ballot)),
             None => Vec::new(),
@@ -335,6 +341,7 @@ impl Learner {
             let answer = prng.choose(&best).ok_or(usable)?;
             return Ok(RoundOutcome::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
+        // No log has the needed entries, so only a checkpoint can help.
         let ahead: Vec<MemberStatus> = answers.iter().filter(ahead_of(current)).copied().collect();
         if !ahead.is_empty() {
             return self.choose_checkpoint(cx, prng, claims, window, &ahead, &answers).ok_or(ahead);

@@ -151,6 +151,7 @@ impl LogBook {
     pub(super) fn rotate(&mut self, name: Decree, limit: u64) {
         assert!(self.may_start(name), "each log file has a higher name than the last");
         self.files.push_back(LogFileInfo { name, votes: None, len: 0 });
+        // A limit of 0 comes from `end_file`.
         if std::mem::replace(&mut self.limit, limit) == 0 {
             self.renewed_from = name;
         }

@@ -180,6 +180,8 @@ impl Membership {
     ) {
         if !cx.stopped && is_due(self.deadline(cx), cx.now) {
             self.invite_at = cx.now + cx.settings.join_messages_interval;
+            // An added member whose process id is known gets its own invitation first, which lets it vote at
+            // once.
             let known: Vec<_> =
                 cx.peers.keys().copied().filter(|peer| admission.run_of(*peer) != 0).collect();
             for member in known {

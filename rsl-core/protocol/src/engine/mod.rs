@@ -109,8 +109,8 @@
 //! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission, lagging |
 //! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
 //! | Receipt | `note_traffic` | leadership/traffic |
-//! | Summary, Reminder, ServiceReport, ServiceAnswer | none: the node around the engine takes them | |
-//! | Heartbeat, HeartbeatResponse, Chosen, Forward and its three answers | `on_subscriber_message` | receive |
+//! | Summary, MemberNote, Reminder, ServiceReport, ServiceAnswer | none: the node around the engine takes them | |
+//! | Heartbeat, HeartbeatResponse, Chosen, Successor, Forward and its four answers | `on_subscriber_message` | receive |
 //! | ReconfigurationDecision, DefunctConfiguration, Join | `on_decision`, `on_defunct`, `on_join` | reconfiguring |
 //! | JoinRequest | `on_join_request` | membership |
 //! | Bootstrap | `on_message` | bootstrap |

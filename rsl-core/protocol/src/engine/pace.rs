@@ -81,6 +81,7 @@ pub(super) struct Pace {
 impl Pace {
     /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed
     /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term.
+    /// `reports` says whether a member still answers heartbeats.
     pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
@@ -117,6 +118,7 @@ impl Pace {
         while self.backlog.get(1).is_some_and(is_old) {
             self.backlog.pop_front();
         }
+        // Return unless a decree that was committed a majority timeout ago is still unapplied here.
         self.backlog.front().filter(|mark| is_old(mark) && mark.1 > cx.executed)?;
         // The successor must be well ahead. A member that is nearly as slow as this primary would hand the
         // leadership back.
@@ -154,6 +156,7 @@ impl Pace {
         while self.marks.get(1).is_some_and(is_old) {
             self.marks.pop_front();
         }
+        // A member is near if it has applied what this primary had applied an election delay ago.
         let due = self.marks.front().filter(|mark| is_old(mark)).map_or(Decree::ZERO, |(_, decree)| *decree);
         let reports: Option<Vec<(MemberId, Execution)>> = cx
             .voters()
@@ -163,6 +166,7 @@ impl Pace {
         let works = |known: &Execution| {
             known.executed >= due || cx.now.since(known.worked_at) < cx.majority_timeout()
         };
+        // The most advanced member that is still working sets the pace.
         let nearest = reports
             .into_iter()
             .flatten()

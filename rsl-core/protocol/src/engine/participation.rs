@@ -140,6 +140,8 @@ impl fmt::Display for Absence {
     }
 }
 
+/// Why `node` could not vote in a proposed configuration, or `None` if it could. `probe` is `None` if the
+/// member was not asked, and `Some(None)` if it has not answered.
 pub(super) fn absence(
     cx: &Context,
     checkpoints: &Checkpointing,
@@ -173,6 +175,8 @@ pub(super) fn absence(
         let has_vote = works && is_level && !cx.settings.stores_state;
         return (!follows && !has_vote).then_some(Absence::NotFollowing);
     }
+    // The member is new to this set. If it is active all the same, and not in an earlier configuration, it
+    // must be active in another set.
     if works && answer.header.configuration >= cx.configuration.number {
         return Some(Absence::OtherSet);
     }

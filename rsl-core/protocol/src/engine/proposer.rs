@@ -384,6 +384,7 @@ impl Proposer {
             requests: next.requests,
         };
         let link = window.next_link(cx);
+        // The payload of a linked vote tells the secondaries the last committed decree.
         if cx.accepted.link().is_some() {
             header.payload = cx.passed.0;
         }

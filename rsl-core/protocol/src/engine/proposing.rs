@@ -206,6 +206,8 @@ impl Engine {
         }
     }
 
+    /// Acts on a vote that a majority has accepted: switches to the new members, stops a primary that has
+    /// given up its leadership, or hands the vote to the application.
     fn on_chosen(&mut self, chosen: Outstanding) {
         assert!(
             self.window
@@ -304,6 +306,8 @@ impl Engine {
         self.review_pace();
     }
 
+    /// Slows the writes if all secondaries are far behind in applying them, and hands over if this primary
+    /// is.
     fn review_pace(&mut self) {
         let was_braking = self.pace.is_braking();
         // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat

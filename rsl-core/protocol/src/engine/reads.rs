@@ -87,6 +87,7 @@ pub(super) struct ReadIndex {
     quickest: Vec<MemberId>,
     /// The shortest time between two read index queries.
     interval: Duration,
+    /// The newest read that is ready, and its read index.
     found: Option<(ReadToken, Decree)>,
 }
 
@@ -135,8 +136,8 @@ impl ReadIndex {
             // A configuration change invalidates the read index query, because the new members may have
             // committed later decrees.
             let is_valid = follows && round.configuration == configuration;
-            // A completed round tells the tool that a primary still leads. The decrees do not show a
-            // successor that has only repeated the last vote [V7-67].
+            // `rsl` takes a completed round as proof that a primary still leads. A successor that has only
+            // repeated the last vote raises no decree, so members with its vote must not count [V7-67].
             let followers = round.answers.len() - round.with_successor.len();
             let may_be_deposed = cx.role == Role::Primary && followers < others_needed;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
@@ -154,12 +155,14 @@ impl ReadIndex {
                     round.widens_at = Some(now);
                     true
                 }
+                // The round is invalid, or its read index is still uncommitted. Its reads join the next one.
                 _ => {
                     *waiting = (*waiting).max(Some(round.last));
                     false
                 }
             }
         });
+        // Send the overdue queries to all members.
         let is_late =
             |(number, round): (&u64, &mut Round)| round.widens_at.take_if(|at| *at <= now).map(|_| *number);
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
@@ -260,6 +263,7 @@ impl ReadIndex {
             if response.header.ballot > cx.promised {
                 round.with_successor.insert(response.header.member);
             }
+            // A member without a higher promise confirms this primary, which knows itself what is committed.
             let confirms = round.led.is_some_and(|ballot| response.max_ballot <= ballot);
             round
                 .answers

@@ -57,8 +57,8 @@ impl Engine {
             }
         }
         self.admission.note_caller(&self.cx, &from, message.header());
-        // A plain status does not count: a member that has stopped for a difference sends that too, and lets
-        // nobody copy from it.
+        // A replica that may have lost data waits for members of a later configuration. A plain status does
+        // not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
         if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
             self.admission.note_later_configuration(&self.cx, message.header());
         }
@@ -100,6 +100,8 @@ impl Engine {
         }
     }
 
+    /// Handles a deferred message. Those about joining or retiring a configuration may come from outside of
+    /// the current one, and all others must pass `verify`.
     pub(super) fn on_message(&mut self, from: Origin, message: &Named) {
         match message {
             Named::Bootstrap(bootstrap) => {
@@ -397,6 +399,7 @@ impl Engine {
                     self.out.send(&self.cx, Destination::Peer(sender), receipt);
                 }
             }
+            // Only the primary may send the remaining messages.
             _ if sender != self.cx.promised.member => {}
             Named::Heartbeat(_, heartbeat) => self.on_heartbeat(heartbeat),
             Named::Successor(_, member) => self.handover.note_successor(&self.cx, member),
@@ -417,6 +420,7 @@ impl Engine {
         if self.cx.role != Role::Secondary {
             return;
         }
+        // An idle answer tells the primary that this member needs no empty vote.
         let is_idle = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
             && self.acceptor.renew_acknowledgement(&self.cx, heartbeat.accepted);
         let response = HeartbeatResponse {

@@ -109,6 +109,7 @@ impl Engine {
         self.lease.configuration_changed(&self.cx);
         self.claims.configuration_changed();
         self.acceptor.configuration_changed();
+        // This ballot has no owner, and is above the old primary's. So the new members must hold an election.
         self.cx.promised = Ballot::new(self.cx.promised.id.saturating_add(1), MemberId::EMPTY);
         self.cx.accepted = self.cx.placeholder();
         self.rebuild_peers();
@@ -185,6 +186,8 @@ impl Engine {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
         let own = self.cx.configuration.number;
+        // This replica needs no invitation. If it knows that the previous configuration is retired, it says
+        // so, which ends the sender's invitations.
         if number <= own {
             if number <= self.membership.defunct().saturating_add(1) {
                 self.membership.answer_defunct(&self.cx, &mut self.out, from);
@@ -203,6 +206,7 @@ impl Engine {
         let learn = SocketAddrV4::new(*from.address.ip(), join.learn_port);
         let source = Source { member: join.header.member, learn, log: join.log };
         let decree = self.window.learns_from(&self.cx);
+        // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
         if own > 0 && decree >= join.log.min_decree_in_log && self.may_learn_from(join) {
             self.start_learning(source);
         } else if join.log.checkpointed_decree >= decree {

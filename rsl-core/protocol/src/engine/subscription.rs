@@ -99,6 +99,7 @@ impl Subscription {
         if !is_wanted {
             return None;
         }
+        // Heartbeats travel in the primary cookie, which version 1 lacks.
         let has_primary = cx.accepted.ballot() == cx.promised
             && cx.peers.contains_key(&cx.promised.member)
             && cx.version.has_primary_cookie();

@@ -115,6 +115,7 @@ impl Engine {
             &self.window,
             &self.subscription,
         );
+        // A due checkpoint may have held back the newest chosen vote until now.
         self.pass_chosen();
         self.run_reads();
         self.subscription.run(&self.cx, &mut self.out, &self.forwarder);
@@ -219,6 +220,7 @@ impl Engine {
         let vote = if cx.role == Role::Primary { self.proposer.unacknowledged_by(member) } else { None };
         if let Some(vote) = vote {
             RareBranch::SentAgain.reached();
+            // A sole voter sends a vote only once it is durable, as in `propose`.
             let after = if cx.decides_alone() { cx.log.gate() } else { None };
             self.out.send_after(to, Named::Vote(vote.clone()), after);
         }

@@ -214,6 +214,7 @@ impl CheckpointHeader {
             return 0;
         }
         let id = self.version.member_id_size() as u64;
+        // Version, length, checksum, member, executed decree, ballot, configuration number, initial decree.
         let fixed = 2 + 4 + 8 + id + 8 + (4 + id) + 4 + 8;
         let fields = if self.version.has_string_ids() { V4_FIELDS } else { 0 };
         fixed + member_set_size(&configuration.members, self.version) + fields
@@ -265,6 +266,7 @@ impl CheckpointHeader {
         out.put_u32_le(
             u32::try_from(length).map_err(|_| EncodeError::TooLong { what: "checkpoint header", length })?,
         );
+        // The header's checksum field is unused.
         out.put_u64_le(0);
         put_member_id(self.member, version, out)?;
         out.put_u64_le(self.executed.0);

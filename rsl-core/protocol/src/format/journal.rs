@@ -12,8 +12,8 @@ use crate::wire::codec::Reader;
 use crate::wire::{Checksum, DecodeError, checksum};
 
 const BLOCK_MAGIC: &[u8; 4] = b"RSLJ";
-/// The size of a block's header: the magic, the length of the entries, the number of the journal file, and a
-/// checksum.
+/// The size of a block's header: the magic, the length of the block without padding, the number of the
+/// journal file, and a checksum.
 const BLOCK_HEADER: usize = 24;
 const MARK_MAGIC: &[u8; 8] = b"RSLJMARK";
 

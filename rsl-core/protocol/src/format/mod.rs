@@ -10,6 +10,7 @@
 //! | `names.rs` | file names |
 //! | `right_to_vote/` | the identity file, the progress file and the promise file |
 //! | `journal.rs` | the journal that many replicas share |
+//! | `repairs.rs` | an operator's repairs, and how far the application has executed |
 //! | `defunct.rs` | `defunct.txt` |
 
 mod body;

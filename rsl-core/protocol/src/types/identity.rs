@@ -109,7 +109,7 @@ pub struct SetClaim {
     /// The identity of the set, once the members have agreed on it. From then on it never changes.
     pub settled: Option<SetId>,
     /// The proposed identity with the highest ballot that this replica has accepted. If the replica has
-    /// accepted no proposal, this is the highest proposal that it has seen.
+    /// accepted no proposal, this is the first proposal that it has heard of.
     pub proposal: Option<SetProposal>,
 }
 

@@ -428,6 +428,8 @@ impl Request {
             12 => Request::TakeState(reader.member_id(LAYOUT)?),
             13 => Request::ResetTime,
             21 => Request::ChooseState,
+            // `Backup` (7) and `State` (9). Appended fields make either a `Copy`, or the latter a
+            // `CopyWithin`.
             7 | 9 => {
                 let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
                 if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {

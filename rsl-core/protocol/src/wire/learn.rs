@@ -5,8 +5,8 @@ use crate::types::ProtocolVersion;
 
 /// The longest request that the learn port accepts. Requests need at most 172 bytes [HARD-17].
 pub const MAX_REQUEST: u32 = 4096;
-/// The longest StatusResponse that is accepted on a learn connection. An actual response takes at most 513
-/// bytes, including the appended `Announcement` [HARD-17] [V7-1].
+/// The longest StatusResponse that is accepted on a learn connection. An actual response is far shorter, even
+/// with the appended `Announcement` [HARD-17] [V7-1].
 pub const MAX_RESPONSE: u32 = 4096;
 
 /// The length of a message, from its first six bytes [WIRE-31] [WIRE-32].

@@ -8,9 +8,12 @@
 //! | `vote.rs` | the Vote message, which keeps its encoded bytes |
 //! | `header.rs` | the header of every message |
 //! | `announcement.rs` | the trailer in which a replica describes itself |
+//! | `statement.rs` | the part of that trailer by which members check each other |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
 //! | `numbered.rs` | status queries with a number, and what their answers add |
 //! | `parcel.rs`, `bodies.rs` | messages with a body of our own: their bytes, and their fields |
+//! | `wish.rs` | the member list that an operator has requested, and what delays it |
+//! | `checked.rs` | how far a member's state has been checked |
 //! | `earlier.rs` | the names that earlier releases had for parcels |
 //! | [`admin`] | the requests of operators' tools |
 //! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |

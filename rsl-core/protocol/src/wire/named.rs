@@ -44,7 +44,7 @@ macro_rules! messages {
     ) => {
         /// A message, named for its meaning and not for the legacy message (the envelope) that carries it.
         ///
-        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) transmits neither
+        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Successor`](Named::Successor)) transmits neither
         /// `header.decree` nor `header.ballot.member`. So the receiver compares ballots by `ballot.id` alone.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]

@@ -130,6 +130,7 @@ impl PacketDecoder {
             return Ok(None);
         }
         let mut packet = self.buffer.split_to(length);
+        // The checksum covers the packet with a zeroed checksum field.
         let mut found = [0; 8];
         found.swap_with_slice(&mut packet[CHECKSUM_AT..PACKET_HEADER_SIZE]);
         let found = u64::from_le_bytes(found);

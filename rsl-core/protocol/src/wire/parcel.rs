@@ -25,10 +25,12 @@ const LAST_AS_PREPARE: u8 = 7;
 /// with this id.
 pub(super) const OWN_ID: u16 = 256;
 
+/// Whether this Prepare only carries a parcel.
 pub(super) fn is_in(prepare: &Prepare) -> bool {
     prepare.header.ballot == Ballot::EMPTY && prepare.cookie.starts_with(MAGIC)
 }
 
+/// The number of the parcel's kind.
 pub(super) fn number(carrier: &Prepare) -> Option<u8> {
     carrier.cookie.get(NUMBER_AT).copied()
 }

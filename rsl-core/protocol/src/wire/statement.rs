@@ -144,6 +144,7 @@ const fn spread(number: u64) -> u64 {
     number ^ number >> 31
 }
 
+/// The bits that a member sets in the Bloom filter: two in each half.
 fn bits_of(member: MemberId) -> (u64, u64) {
     let hash = spread(checksum(member.as_bytes()));
     let bit = |place: u32| 1 << (hash >> (6 * place) & 63);

@@ -15,7 +15,8 @@ use crate::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVer
 
 const MAGIC: &[u8; 8] = b"RSLWISH1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
-/// The marks of the present members. A promoted member was there before the change, but had no vote. Release
+/// After the requested list, the cookie has one byte (a *mark*) for each present member, which says what the
+/// change has done to it so far. A promoted member was there before the change, but had no vote. Release
 /// 1.2.0 takes it for an unchanged one.
 const UNCHANGED: u8 = 0;
 const ADDED: u8 = 1;
@@ -96,6 +97,7 @@ impl MemberSet {
         Some((wanted, wish.slice(reader.offset()..)))
     }
 
+    /// Splits the cookie into the application's own bytes, the encoded wish, and the wish's checksum.
     fn split_cookie(&self) -> Option<(Bytes, Bytes, u64)> {
         let (rest, sum) = self.cookie.strip_suffix(MAGIC)?.split_last_chunk()?;
         let (rest, length) = rest.split_last_chunk()?;

@@ -180,6 +180,7 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
             scope.spawn(|| work(done));
         }
         drop(done);
+        // The threads finish in any order, so an outcome waits here until all lower seeds are reported.
         let mut early = BTreeMap::new();
         let mut due = options.seeds.start;
         for outcome in outcomes {

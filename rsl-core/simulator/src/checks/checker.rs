@@ -115,13 +115,14 @@ impl Facts {
 #[derive(Debug)]
 pub(crate) struct Checker {
     pub(crate) history: History,
-    /// The tree of all states, which is kept only in a run with slips.
+    /// The tree of all states. It is kept only in a run with *slips*: mistakes of an operator that may fork
+    /// the history.
     pub(crate) histories: Histories,
     has_slips: bool,
     pub(crate) excuses: Excuses,
     /// `Some` in the world of a new set.
     pub(crate) inheritance: Option<Inheritance>,
-    /// A slip has happened, so `history` stands still, and the rules that need it have ended.
+    /// A slip has happened, so `history` is no longer updated, and the rules that assume one history are off.
     is_mixed_up: bool,
     /// The clients of a service on the core of `Replicated`.
     pub(crate) population: Population,
@@ -150,6 +151,7 @@ impl Checker {
         self.models[node]
     }
 
+    /// Switches a node between the legacy model and this library.
     pub(crate) fn swap(&mut self, node: usize) {
         self.models[node] ^= true;
     }
@@ -333,6 +335,8 @@ impl Checker {
         }
     }
 
+    /// Checks and records that a node counts towards a vote's majority: it has acknowledged the vote, or has
+    /// proposed it and made it durable.
     fn acked(&mut self, node: usize, key: Key) -> Check {
         self.speaks_for(node, self.newest_durable(node))?;
         if !self.is_mixed_up {
@@ -471,6 +475,8 @@ impl Checker {
         self.end(node, token).map(|_| ())
     }
 
+    /// Closes a request, which must be open. Returns the highest decree that had been answered when it was
+    /// submitted.
     fn end(&mut self, node: usize, token: u64) -> Result<Decree, Violation> {
         if let Some(before) = self.facts[node].tokens.remove(&token) {
             return Ok(before);

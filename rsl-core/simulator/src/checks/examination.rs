@@ -72,6 +72,7 @@ impl World<'_> {
         let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
         // Legacy primaries take no forwarded requests, and hand over to nobody.
         let can_be_asked = !self.is_legacy(primary);
+        // Version 1 has no primary cookie, in which forwarded requests travel.
         let applies = match task {
             Task::BeReady | Task::Read => true,
             Task::Report => status.version.has_primary_cookie(),
@@ -130,6 +131,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Moves on if the member has done its task. Otherwise fails if its time is up, or repeats the task.
     pub(crate) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
         if self.has_done(&examination) || self.has_task(node, task) == Some(false) {

@@ -35,7 +35,7 @@ const ONE_HISTORY: &[&str] = &[
     "PROTO-23",
     "consistent reads",
 ];
-/// The rules that take their place after a slip.
+/// The rules that take their place after an operator's mistake that may fork the history.
 const NO_FORK: &[&str] =
     &["lost request", "two histories", "stale leader", "consistent reads", "false success"];
 /// The rules that keep the state of a bad build from spreading.

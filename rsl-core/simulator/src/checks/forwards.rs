@@ -68,11 +68,13 @@ impl World<'_> {
         if forwards.term != term {
             *forwards = Forwards { term, ..Forwards::default() };
         }
+        // The requests whose decree was committed in this turn must be answered.
         let mut owed = Vec::new();
         while let Some(first) = forwards.placed.first_entry().filter(|first| *first.key() <= engine.passed())
         {
             owed.extend(first.remove());
         }
+        // Record the new batches, and check that none of those requests ends as unknown before its timeout.
         for action in actions {
             match action {
                 Action::Send(_, message) if message.kind() == Kind::Forward => {
@@ -97,6 +99,7 @@ impl World<'_> {
                 _ => {}
             }
         }
+        // A place counts only if it has arrived before the commit of its decree.
         for (header, Placement { decree, batches, .. }) in placements {
             for (id, _) in batches {
                 if forwards.is_of_term(&header)

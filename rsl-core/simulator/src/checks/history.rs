@@ -73,7 +73,7 @@ impl Proposal {
     }
 }
 
-/// What is known of a decree.
+/// The value that was chosen for a decree, and the first vote that was chosen with it.
 #[derive(Debug)]
 struct Chosen {
     value: u64,
@@ -223,6 +223,7 @@ impl History {
         if let Some(end) = previous.filter(|end| key.decree <= **end) {
             return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {end}")));
         }
+        // A ballot proposes consecutive decrees. Without pipelining, each waits until the last is chosen.
         match self.ballots.get_mut(&(key.configuration, key.ballot)) {
             None => {
                 self.ballots.insert((key.configuration, key.ballot), (key.decree, key.decree));
@@ -244,6 +245,7 @@ impl History {
                 ));
             }
         }
+        // A link must name a known proposal for the previous decree.
         let before = vote.link().filter(|_| vote.is_linked()).and_then(|link| self.links.get(&link).copied());
         if vote.is_linked() && before.is_none_or(|before| !key.decree.follows(before.decree)) {
             return Err(Violation::new("V7-12", format!("{key:?} is linked to {before:?}")));
@@ -274,6 +276,7 @@ impl History {
         });
     }
 
+    /// Applies `change` to every proposal, and drops the acknowledgements that can no longer count.
     fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {
         let configurations = &self.configurations;
         for (key, proposal) in &mut self.proposals {

@@ -68,6 +68,7 @@ impl World<'_> {
             self.excuse(Excuse::NewIdentity, "V7-26");
             self.phase = Phase::Done;
         } else if self.identity_is_lost && !self.plan.models.contains(&true) {
+            // In a set without legacy members, the loss is over once all have stored the identity again.
             let mut members =
                 self.checker.history.configurations().flat_map(|(.., members)| nodes_of(members));
             self.identity_is_lost = members.any(|other| self.stored_identity(other) != Some(set));

@@ -70,7 +70,8 @@ impl World<'_> {
         }
     }
 
-    /// "The set waits until an operator starts a build that can load the checkpoint."
+    /// Restarts the members whose application has refused a checkpoint, if the majority needs them. This
+    /// stands for an operator who starts a build that can load the checkpoint.
     fn replace_bad_builds(&mut self) {
         if !self.has_majority(|node| self.is_sound(node) && !self.nodes[node].has_refused) {
             for node in 0..self.nodes.len() {
@@ -82,6 +83,7 @@ impl World<'_> {
         }
     }
 
+    /// Begins the phase in which the set must acknowledge `REQUIRED_ANSWERS` more requests.
     pub(crate) fn demand_progress(&mut self) {
         let until = self.now + self.plan.patience();
         self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + REQUIRED_ANSWERS };
@@ -216,7 +218,7 @@ impl World<'_> {
         let liar = self.misreport.as_ref().map(|(node, _)| *node);
         let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
         if leading.len() > 1 {
-            // A liar may consider itself primary for a long time.
+            // A member that reports wrong values (a liar) may consider itself primary for a long time.
             leading.retain(|node| Some(*node) != liar);
         }
         let [lead] = leading[..] else { return false };
@@ -229,7 +231,7 @@ impl World<'_> {
         }
         let members = primary.node.status().state_members;
         let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
-        // "A member that is joining the set waits until a different member becomes primary."
+        // If the liar leads, a member that is joining the set may wait until another member becomes primary.
         let is_outside = |process: &Process| {
             process.node.status().configuration == 0 || process.node.role() == Role::Inactive
         };

@@ -61,7 +61,8 @@ impl World<'_> {
         self.begin_outage(faults);
     }
 
-    /// Breaks as many members as the set can spare, if the plan says so.
+    /// Breaks as many members as the set can spare, if the plan says so. `self.outside` lists them. `faults`
+    /// more outages follow.
     fn begin_outage(&mut self, faults: u64) {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
@@ -75,6 +76,7 @@ impl World<'_> {
                 self.outside.pop();
             }
         }
+        // The time limit begins when the other members have started and finished their pending work.
         let is_down = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
         let starts = if (0..self.nodes.len()).any(is_down) { MAX_START_TIME } else { Duration::ZERO };
         let begins = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + starts);
@@ -88,6 +90,7 @@ impl World<'_> {
             Phase::Outage(Outage { faults, answers: MIN_ANSWERS, until, since: begins, before: None });
     }
 
+    /// Gives a node a random fault that lasts for the whole outage.
     fn break_for_good(&mut self, node: usize) {
         let until = self.now + LASTING_FAULT_DURATION;
         let kind = self.rng.below(9);
@@ -190,6 +193,7 @@ impl World<'_> {
             + plan.copy_takes
     }
 
+    /// Checks that the set answers in time, and moves on when the outage has lasted long enough.
     pub(crate) fn watch_outage(&mut self, mut outage: Outage) -> Check {
         let now = self.sample_progress();
         // "No majority runs": a change of the members that was under way can leave too few of them.
@@ -203,6 +207,7 @@ impl World<'_> {
         }
         let before = *outage.before.get_or_insert(now);
         let bound = self.time_bound(now.copied - before.copied);
+        // A set that commits requests while its full queue refuses others also counts as serving.
         let is_saturated = now.busy > before.busy && now.requests > before.requests;
         let is_answered =
             (now.acknowledged > before.acknowledged || is_saturated) && now.chosen > before.chosen;
@@ -225,6 +230,8 @@ impl World<'_> {
         if !is_answered || outage.answers > 0 || self.now < outage.until {
             return Ok(());
         }
+        // This part is over. If nobody is broken, the next outage or phase follows. Otherwise the broken
+        // members are repaired, once the majority has admitted every member that waits for its vote.
         if self.outside.is_empty() {
             match outage.faults.checked_sub(1) {
                 Some(faults) => self.begin_outage(faults),

@@ -15,8 +15,8 @@ const MIN_LENGTH: Duration = Duration::from_secs(20);
 const MIN_DIGESTS: u32 = 20;
 /// The number of requests under load.
 const REQUESTS: u32 = 20;
-/// SERVICES promises a digest every two seconds at most, and that they take a hundredth of the time. A clock
-/// may be a tenth fast.
+/// `docs/spec/services.md` promises at most one digest every two seconds, and that digests take a hundredth
+/// of the time. Both values are a tenth lower here, because a clock may run that much too fast.
 const DIGEST_INTERVAL: Duration = Duration::from_millis(1_800);
 const DIGEST_SHARE: u32 = 90;
 /// The digests that the time before the phase may still cause: one under way, one for the last commands, and
@@ -27,6 +27,7 @@ const DECREES_PER_DIGEST: u64 = 4;
 /// The library's own requests can fill a shorter log than this, and so cause the next checkpoint.
 const MIN_QUIET_LOG: u64 = 16 << 10;
 
+/// One of the two parts of the phase: under load, or idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quiet {
     /// When the next request is due. `None` in the idle part.
@@ -56,8 +57,8 @@ impl World<'_> {
         }
     }
 
-    /// Without fast fail-over, empty votes are the only heartbeats, so they never end. Checkpoints by time
-    /// need them too.
+    /// Whether an idle set stops writing. Without fast fail-over it does not, because empty votes are its
+    /// only heartbeats. Checkpoints by time need empty votes too.
     fn can_rest(&self) -> bool {
         let plan = &self.plan;
         plan.all_have_fast_failover()
@@ -96,6 +97,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Checks the numbers of digests, decrees and checkpoints in the part that has just ended.
     fn check_work(&self, Quiet { request_at, before, .. }: Quiet) -> Check {
         let now = self.work_so_far();
         let length = self.length_of_part();

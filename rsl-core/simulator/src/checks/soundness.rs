@@ -148,8 +148,8 @@ impl World<'_> {
                 && self.meets_every_majority(|node| self.is_intact(node)))
     }
 
-    /// Whether these nodes may be the next members. With a liar, which at worst counts as silent, the sound
-    /// ones must be a majority.
+    /// Whether these nodes may be the next members. A member that reports wrong values (a *liar*) at worst
+    /// counts as silent. If the plan has one, the sound nodes must be a majority.
     pub(crate) fn can_follow(&self, members: &[usize]) -> bool {
         self.plan.liar.is_none()
             || members.iter().filter(|node| self.is_sound(**node)).count() > members.len() / 2

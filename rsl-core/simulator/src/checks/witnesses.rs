@@ -33,6 +33,7 @@ pub(crate) struct Witnesses {
 }
 
 impl World<'_> {
+    /// If `message` is a summary, records what its receiver now knows about the sender's directory.
     pub(crate) fn note_report(&mut self, from: End, to: End, message: &Message) {
         if message.kind() == Kind::Summary
             && let Named::Summary(_, summary) = Named::from(message.clone())
@@ -73,6 +74,7 @@ impl World<'_> {
 
     /// Whether `other` remembers that the node's directory once had more than this generation and decree.
     fn remembers_more(&self, other: usize, node: usize, has: (u64, Decree)) -> bool {
+        // Either the process that received the summary is still running, or its identity file has the values.
         let is_told = |(run, _, told): &(End, Instant, _)| {
             self.end(other) == Some(*run) && self.peer_at(*run, node).is_some() && *told > has
         };

@@ -36,6 +36,8 @@ pub(super) struct CatchUp {
     executed: Option<Decree>,
     /// When the successor was last seen to work on its backlog.
     worked_at: Instant,
+    /// Set while the writes are slowed. Each vote then costs credit, which the successor earns by applying
+    /// decrees.
     pub(super) brake: Option<Brake>,
     /// The empty votes that the successor has yet to apply. They cost no credit, so they must earn none.
     empty_votes: Vec<Decree>,
@@ -81,18 +83,20 @@ impl CatchUp {
         if executed < self.goal {
             return false;
         }
+        // The round is over, and the next one begins.
         self.round_began_at = cx.now;
         self.goal = cx.passed;
         let was_short = mem::replace(&mut self.was_short, is_short);
         if is_short && !was_short && self.brake.is_some() {
-            // A busy application may need long for the votes of this round. One more, without credit, shows
-            // that.
+            // The votes that were committed during this round may still take long to apply. So a second short
+            // round is required, which begins without credit.
             self.brake = Some(Brake::new(self.member));
             return false;
         }
         is_short
     }
 
+    /// Charges for a proposed vote. `is_queued` is false for an empty vote.
     pub(super) fn charge(&mut self, decree: Decree, is_queued: bool) {
         match &mut self.brake {
             Some(brake) if is_queued => brake.spend(),

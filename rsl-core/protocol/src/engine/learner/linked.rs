@@ -44,6 +44,7 @@ impl Learning {
         }
         // A vote replaces the pending votes of its own decree and of all later decrees.
         self.drop_pending(self.pending.partition_point(|pending| pending.decree() < decree)..);
+        // The vote must continue either the local log or the votes fetched before it.
         if fits_own_log(cx, window, &vote) {
             self.drop_pending(..);
         } else if is_first && cx.settings.stores_state {
@@ -61,9 +62,12 @@ impl Learning {
                 Ok(VecDeque::new())
             };
         }
+        // The buffered votes now lead beyond the local log, so they are all accepted.
         self.pending_len = 0;
         let mut taken = mem::take(&mut self.pending);
         if let Some(first) = taken.front().filter(|first| needs_base(cx, window, first)) {
+            // The source's vote for the last committed decree is trusted if `first` links to it, or if it
+            // lies after the source's checkpoint.
             let is_proved = |base: &Vote| {
                 base.decree() == cx.passed && (first.is_linked_to(base) || cx.passed > self.checkpoint)
             };

@@ -94,12 +94,14 @@ impl Proposer {
         let Taken(taken) = &self.taken;
         let key = (member, id.run);
         let Run { last, refused } = taken.get(&key).copied().unwrap_or_default();
+        // A duplicate is refused again if it was refused before, and is otherwise only confirmed.
         if id.number <= last {
             if last - id.number < u64::BITS.into() && refused >> (last - id.number) & 1 == 1 {
                 return Some(Named::ForwardRefused(cx.term_header(), id));
             }
             return Some(Named::ForwardRepeated(cx.term_header(), BatchId { number: last, ..id }));
         }
+        // A batch that cannot be taken now gets no reply, so its sender repeats it.
         if id.number > last + 1 || !self.takes_writes(cx) {
             return None;
         }

@@ -66,7 +66,7 @@ impl Queue {
     }
 
     /// Returns the last queued vote if it still accepts requests and has room for `len` more bytes. Otherwise
-    /// queues and returns a new vote [PROTO-97].
+    /// queues and returns a new vote, whose length without requests is `envelope` [PROTO-97].
     fn vote_for(&mut self, len: u64, exclusive: bool, envelope: u64, max_len: u64) -> &mut QueuedVote {
         let joins = !exclusive && self.0.back().is_some_and(|last| !last.closed && last.len + len <= max_len);
         if !joins {

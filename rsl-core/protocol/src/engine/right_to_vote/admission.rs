@@ -362,6 +362,7 @@ impl Admission {
         let newest = cx.newest_in(header);
         let promised = status.max_ballot;
         let version = header.version;
+        // Only answers to this process count. It numbers its inquiries from `cx.run` on.
         let first = cx.run;
         let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;

@@ -248,6 +248,7 @@ impl DirectoryRecord {
         if *self == self.identity.into() { self.identity.encode() } else { seal(self.fields()) }
     }
 
+    /// Encodes the file without its checksum. It uses the lowest layout from 2 on that holds all values.
     fn fields(&self) -> BytesMut {
         let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
         let after_past = self.fields_after_past(members);
@@ -326,6 +327,7 @@ impl DirectoryRecord {
                 incarnation: reader.u64("incarnation")?,
             });
         }
+        // A file in an earlier layout ends somewhere from here on. Its missing fields get their defaults.
         let flags = reader.u8("flags").unwrap_or_default();
         record.has_non_voting = flags & 1 != 0;
         record.differs_in = match flags >> 1 & 3 {
@@ -422,6 +424,7 @@ fn put_member(member: MemberId, out: &mut BytesMut) {
     put_member_id(member, ProtocolVersion::V6, out).expect("version 6 can encode every id");
 }
 
+/// Appends the checksum.
 fn seal(mut fields: BytesMut) -> Bytes {
     let sum = checksum(&fields);
     fields.put_u64_le(sum);

@@ -142,7 +142,8 @@ impl Past {
             out.put_u64_le(*entry);
         }
         // A long member list leaves too little room for all history hashes. In that case, keep the first hash
-        // and the newest ones.
+        // and the newest ones. The 21 bytes are for the number of hashes (8), the ballot (4), the number of
+        // releases (1) and the file's checksum (8).
         let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
@@ -200,6 +201,7 @@ impl DirectoryRecord {
         let Some(checkpoint) = checkpoint.filter(|decree| *decree > Decree::ZERO) else { return false };
         let past = &mut self.past;
         let members = &configuration.members;
+        // These fields say nothing about the member's part in the old set, so they carry over.
         let kept = Past {
             resumes_pipelining: past.resumes_pipelining,
             highest_ballot: past.highest_ballot,
@@ -208,10 +210,13 @@ impl DirectoryRecord {
             ..Past::default()
         };
         let is_prepared = if *past == kept {
+            // No participation is recorded. The directory is prepared if it is unused and its log ends at the
+            // checkpoint, or if it remembers a member that the checkpoint does not list.
             let is_unused =
                 self.members.is_empty() && self.generation == 0 && newest.decree.follows(checkpoint);
             is_unused || self.members.iter().any(|known| !members.contains(known.member))
         } else {
+            // Only a tool changes the members without raising the configuration number.
             let has_list = !past.list.is_empty() && past.voted_in == configuration.number;
             has_list && past.list != ListHash::entries(members)
         };

@@ -75,8 +75,8 @@ impl Description {
 /// Whether a replica leads, as a majority has told it after the request arrived [V7-67].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The replica's description after that round. With a `ballot`, its `passed` covers every request that
-    /// the set had acknowledged before.
+    /// The replica's description, taken after it has asked the majority. If `ballot` is set, `passed` covers
+    /// every request that the set had acknowledged before.
     pub description: Description,
     /// The ballot under which it leads. `None` if it is not primary, or no majority has confirmed that.
     pub ballot: Option<Ballot>,

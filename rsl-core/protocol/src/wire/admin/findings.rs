@@ -33,7 +33,8 @@ pub struct Findings {
     pub release: String,
 }
 
-/// The fields that were added to `ServiceReport` after release 1.1.0.
+/// The fields that were added to `ServiceReport` after release 1.1.0. That release expects other fields
+/// directly after the report, so these go at the end of the answer. `digest_took` is not sent.
 const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
 
 impl Findings {

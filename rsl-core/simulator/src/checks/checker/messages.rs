@@ -10,6 +10,7 @@ use rsl_core_protocol::wire::{Heartbeat, Message, Named, PrepareAccepted, Status
 impl Checker {
     /// Checks a message that a replica sends.
     pub(crate) fn sent(&mut self, node: usize, message: &Message) -> Check {
+        // After an operator's mistake the history may have forked, so only the local rules apply.
         if self.is_mixed_up {
             return self.sent_by_acceptor(node, message);
         }
@@ -39,6 +40,7 @@ impl Checker {
             | Named::Receipt(..) => return Ok(()),
             _ => {}
         }
+        // A non-voting member must not propose, promise or acknowledge.
         if self.history.is_non_voting(member(node), message.header().configuration) {
             let counts = matches!(
                 message,
@@ -132,6 +134,8 @@ impl Checker {
         self.acked(node, key)
     }
 
+    /// Checks that a promise is durable, is not below an earlier one, and hides no vote that its sender has
+    /// acknowledged.
     fn sent_promise(&mut self, node: usize, promise: &PrepareAccepted) -> Check {
         let asked = promise.header.position();
         let reported = promise.vote.position();

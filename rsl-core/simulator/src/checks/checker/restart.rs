@@ -56,8 +56,9 @@ impl Checker {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
-        // Once an operator's mistake allows several histories, the checker cannot tell which votes were
-        // discarded. It knows only that votes in flight of an earlier configuration may be void.
+        // A replica may forget *void* votes, which were in flight past the end of their configuration. Once
+        // an operator's mistake allows several histories, any linked vote of an earlier configuration may be
+        // void.
         let may_be_void =
             |vote: &(Decree, Ballot)| facts.linked.get(vote).is_some_and(|number| *number < configuration);
         while facts.kept.last().is_some_and(|vote| {
@@ -85,6 +86,7 @@ impl Checker {
         if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
             facts.acked.ballot = facts.acked.ballot.min(position.ballot);
         }
+        // The recovered votes are durable from now on. The newest must have the value that it had before.
         facts.held = (position, value_of(accepted));
         if position.ballot != Ballot::EMPTY {
             let before = facts.values.insert((position.decree, position.ballot), value_of(accepted));

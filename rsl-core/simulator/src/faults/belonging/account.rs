@@ -40,16 +40,12 @@ pub(super) struct Witnesses {
 pub(super) enum Loss {
     /// The directory is new or wiped. The flag says that it has been in contact with a member that has a
     /// history.
-    Empty {
-        has_met_history: bool,
-    },
+    Empty { has_met_history: bool },
     /// The directory is a snapshot from a time with these members.
-    Old {
-        members: Arc<MemberSet>,
-        witnesses: Witnesses,
-    },
+    Old { members: Arc<MemberSet>, witnesses: Witnesses },
     /// The directory is the copy on which a twin runs: a second process with a member's id.
     Copy,
+    /// Only the identity file is lost.
     Identity,
 }
 
@@ -146,6 +142,7 @@ pub(crate) struct Account {
     /// The hosts whose start with a wrong list has died. A start records a longer list before it uses
     /// it [V7-54].
     pub(super) died_with_list: Vec<usize>,
+    /// All machines were put back from snapshots, at `restored_at`.
     pub(super) is_restored: bool,
     restored_at: Instant,
     /// The hosts that became primary with the help of an old directory, although they lacked acknowledged
@@ -260,6 +257,7 @@ impl World<'_> {
             .is_none_or(|main| self.checker.histories.fit(self.nodes[host].seen.state, main.tip))
     }
 
+    /// The witnesses of every snapshot, whether it is still stored or a machine already runs on it.
     fn all_witnesses(&mut self) -> impl Iterator<Item = &mut Witnesses> {
         let returned = self.nodes.iter_mut().filter_map(|host| match &mut host.seen.loss {
             Some((Loss::Old { witnesses, .. }, _)) => Some(witnesses),
@@ -312,6 +310,7 @@ impl World<'_> {
         }
     }
 
+    /// Records a loss, after which the host is no longer a witness for others.
     pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
         self.account.has_loss = true;
         let id = self.id_of(host);
@@ -330,6 +329,7 @@ impl World<'_> {
         known.seen.awaits = None;
         known.seen.worked_at = None;
         known.seen.met.clear();
+        // A lost identity file leaves the state as it is, and only worsens an empty or old directory.
         if !matches!(loss, Loss::Identity) {
             known.seen.state = State::default();
             known.seen.executed = Decree::ZERO;
@@ -356,6 +356,7 @@ impl World<'_> {
         }
     }
 
+    /// Records a start with a wrong list of members. The host's earlier contacts then no longer count.
     fn account_for_list(&mut self, host: usize) {
         self.account.relisted.push(host);
         self.nodes[host].seen.met.clear();
@@ -382,6 +383,7 @@ impl World<'_> {
     /// Records what the members have learned from their contacts since the last call.
     pub(super) fn keep_account(&mut self) {
         let now = self.now;
+        // Once a host's log is beyond its snapshot, each member in contact with it becomes a witness.
         let mut snapshots = std::mem::take(&mut self.account.snapshots);
         for snapshot in snapshots.values_mut() {
             let host = snapshot.host;
@@ -407,12 +409,14 @@ impl World<'_> {
             }
         }
         self.account.snapshots = snapshots;
+        // A witness that keeps running gains the time to store what it knows.
         let running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
         for witnesses in self.all_witnesses() {
             for (_, (_, until)) in witnesses.known.iter_mut().filter(|(witness, _)| running[**witness]) {
                 *until = now;
             }
         }
+        // Record whether an old directory could go unnoticed, and which founders have met each other.
         for host in self.first_set().filter(|host| running[*host]) {
             self.account.was_blind |= self.could_go_unnoticed(host);
             let has_won =
@@ -437,6 +441,8 @@ impl World<'_> {
         self.end_excuses();
     }
 
+    /// Ends a host's loss once it is ready and has a request that was acknowledged after the loss. Until
+    /// then, records whether an empty host has met a member with a history.
     fn review_loss(&mut self, host: usize) {
         let Some((_, since)) = self.nodes[host].seen.loss else { return };
         // The host must reach one fixed state, not the newest, because a secondary may always lag by one

@@ -56,6 +56,7 @@ impl World<'_> {
         if set != 0 {
             return Ok(());
         }
+        // Find or begin the branch of the history that has this state. Branch 0 is the set's own.
         let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
         let index = match self.account.branches.iter().position(fits) {
             Some(index) => index,
@@ -65,6 +66,7 @@ impl World<'_> {
         if self.checker.histories.contains(state, branch.tip) {
             *branch = Branch { tip: state, acknowledged_at: now };
         }
+        // Follow the set into a later configuration. A wrong list of founders does not count as one.
         let is_new = own.number > self.account.number
             && (own.number > 1 || own.members == self.account.members || self.account.is_restored);
         if index == 0 && is_new {
@@ -137,7 +139,8 @@ impl World<'_> {
         self.forgive(Violation::new("consistent reads", text), self.excuse_for_fork(host).as_slice())
     }
 
-    /// Checks that two histories do not both continue once their members are in contact.
+    /// Checks that two histories do not both continue once their members are in contact. `host` has just
+    /// acknowledged a request in the branch `index`.
     fn check_own_history(&mut self, host: usize, index: usize) -> Check {
         let lately = self.plan.load * 4;
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
@@ -170,6 +173,8 @@ impl World<'_> {
             && (self.account.is_refounded || self.could_found(one) || self.could_found(other))
     }
 
+    /// Checks that two members with forked states are not both ready after `FORK_DETECTION_TIMEOUT` of
+    /// contact.
     pub(super) fn compare_members(&mut self) -> Check {
         let earlier = std::mem::take(&mut self.account.forked);
         for &(from, to) in self.account.contacts.keys() {

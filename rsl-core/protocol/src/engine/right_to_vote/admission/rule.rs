@@ -62,6 +62,7 @@ pub(in crate::engine) struct Circumstances {
 }
 
 impl Loss {
+    /// Adds the time since the last call to `listened` and `waited`.
     pub(super) fn listen(&mut self, cx: &Context, is_learning: bool) {
         let step = cx.now.since(self.listened_at.replace(cx.now).unwrap_or(cx.now));
         self.listened += step.min(LISTENING_STEP);
@@ -271,8 +272,8 @@ impl Loss {
         let is_silent = |member: &MemberId| !self.answers.contains_key(member);
         let silent: Vec<MemberId> = cx.voters().filter(is_silent).collect();
         let has_all = silent.is_empty() && !self.answers.is_empty();
-        // Once an operator has vouched, the replica does not wait for votes that only a vanished member
-        // holds. It never waits for a vanished non-voting member.
+        // Step 1: Catch up with every member that is ahead. A vanished member is left out if it has no vote,
+        // or if an operator has vouched.
         let counts = |(member, answer): &(&MemberId, &InquiryAnswer)| {
             (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
         };
@@ -284,6 +285,7 @@ impl Loss {
             });
         }
         let has_listened = self.listened >= LISTENING;
+        // Step 2: An operator's vouch is enough, once the others have had the time to answer or to invite.
         if let Some(vouched) = self.vouched {
             let is_fresh =
                 |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.asked);
@@ -294,6 +296,8 @@ impl Loss {
             let is_done = has_asked && has_listened && !is_behind && !circumstances.is_learning;
             return is_done.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
         }
+        // Step 3: The answers are enough if all voters have answered, and those that may have lost data are
+        // no majority. The log must also be as long as it once was.
         if self.is_short(cx) {
             return Err(Wait::History { decree: self.proved.chosen });
         }
@@ -307,6 +311,7 @@ impl Loss {
         if silent.is_empty() && lost.len() + usize::from(cx.votes && !is_whole) < cx.quorum() {
             return Ok(if is_whole { RareBranch::RelearnedAll } else { RareBranch::Returned });
         }
+        // Step 4: Otherwise the set or the configuration must be new: nobody has a history.
         if self.founding == Founding::ListsDiffer {
             return Err(Wait::OtherMembers);
         }

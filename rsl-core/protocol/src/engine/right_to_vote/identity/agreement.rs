@@ -189,6 +189,7 @@ impl Agreement {
             self.legacy.remove(&announced.member);
         }
         self.count_adopters();
+        // As proposer: count the announcement as a reply.
         if let Some(round) = &mut self.round {
             // A member that has accepted a proposal with some ballot has implicitly promised that ballot too.
             let accepted = announced.claim.and_then(|claim| claim.proposal);
@@ -201,6 +202,7 @@ impl Agreement {
                 round.answers.insert(announced.member, announced.claim);
             }
         }
+        // As acceptor: adopt a settled identity, or else accept the proposal, or else just remember it.
         let claim = announced.claim?;
         if self.claim.settled.is_some() {
             return None;
@@ -291,6 +293,7 @@ impl Agreement {
     /// enough members have replied.
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
+        // Before the proposal (step 1), any reply counts. After it (step 3), only an acceptance does.
         let proposed = if round.proposed { self.claim.proposal } else { None };
         let agrees = |claim: &SetClaim| match proposed {
             None => true,
@@ -305,12 +308,14 @@ impl Agreement {
         let agreeing = || round.answers.iter().filter(|(_, claim)| claim.as_ref().is_some_and(agrees));
         let all = legacy + agreeing().count() == self.members.len()
             || now.since(round.since) >= SILENT_MEMBER_TIMEOUT;
+        // A majority is always needed. While no request is held back, wait for the other members too.
         if !(all || self.is_awaited()) || !self.is_majority(agreeing().map(|(member, _)| member)) {
             return None;
         }
         if let Some(own) = proposed {
             return Some(SetClaim { settled: Some(own.set), proposal: Some(own) });
         }
+        // Step 2: choose the identity to propose, unless a member has settled on one already.
         let claims = || round.answers.values().flatten();
         if let Some(set) = claims().find_map(|claim| claim.settled) {
             return Some(SetClaim { settled: Some(set), ..self.claim });

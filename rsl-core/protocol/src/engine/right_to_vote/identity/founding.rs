@@ -46,6 +46,7 @@ impl SetIdentity {
         let mut stated = 0;
         for (index, member) in self.ports.keys().enumerate() {
             let Some(known) = self.sender_filter.member(*member) else { continue };
+            // `ports` lacks this replica, so the members after it move up by one place.
             let place = u32::try_from(index + usize::from(self.member < *member)).ok();
             heard |= place.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0);
             let supplement =

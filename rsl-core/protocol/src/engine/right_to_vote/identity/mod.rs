@@ -252,6 +252,7 @@ impl SetIdentity {
     fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
         let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
         let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
+        // `Some(None)` is a legacy member, and `None` is one that has not been heard yet.
         let answers =
             asked.map(|member| self.sender_filter.member(*member)).filter(|known| *known != Some(None));
         let names_it = |known: &&Caller| {
@@ -291,6 +292,7 @@ impl SetIdentity {
         }
     }
 
+    /// This replica's configuration number, and the hash of its member list.
     fn list(&self) -> Option<(u32, ListHash)> {
         self.announcement.statement.as_ref().map(|own| (own.configuration, own.list))
     }
@@ -426,6 +428,7 @@ impl SetIdentity {
         if member != self.member {
             self.sender_filter.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
+        // The sender is admitted. The rest passes its announcement on to the agreement on the set's identity.
         let is_member = || self.is_at_its_address(from, member, announcement);
         let kind = match message {
             Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {

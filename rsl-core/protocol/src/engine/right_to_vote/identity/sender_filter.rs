@@ -215,6 +215,7 @@ impl SenderFilter {
     }
 
     /// Remembers the `Announcement` that came with a status message or an invitation (a Join message).
+    /// `address` is the configured address of `member`, and is `None` for a non-member.
     pub(super) fn hear(
         &mut self,
         from: &Origin,
@@ -223,6 +224,7 @@ impl SenderFilter {
         address: Option<SocketAddrV4>,
     ) {
         let known = word.map(|word| Caller::of(member, word));
+        // A changed announcement also applies to the other connections of the same process.
         if self.connections.insert(from.connection, known) != Some(known)
             && let Some(news) = known
         {
@@ -236,6 +238,7 @@ impl SenderFilter {
         if address.is_none() {
             return;
         }
+        // This replica has dialed the member's address, so the process that answers really runs there.
         if from.direction == Direction::Outbound {
             match known {
                 Some(known) => self.reached.insert(member, known.incarnation),

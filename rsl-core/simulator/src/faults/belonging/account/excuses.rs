@@ -83,6 +83,7 @@ impl World<'_> {
     /// The undetectable fault, if any, that excuses this host for serving another history.
     pub(in crate::faults::belonging) fn excuse_for_fork(&self, host: usize) -> Option<Excuse> {
         let account = &self.account;
+        // Whether a voter still holds an entry of the newest configuration. If none does, the set looks new.
         let has_voted = |host: usize| {
             let known = &self.nodes[host];
             let has_learned = known.seen.executed > account.begins && self.follows_set(host);
@@ -91,6 +92,7 @@ impl World<'_> {
                 && (has_learned || account.voters.contains(&host))
                 && !matches!(known.seen.loss, Some((Loss::Empty { .. }, _)))
         };
+        // Whether a host has got an unnoticed old directory since all machines were restored.
         let is_put_back = |host: usize| {
             self.nodes[host].seen.loss.as_ref().is_some_and(|(_, since)| *since > account.restored_at)
                 && self.could_go_unnoticed(host)
