@@ -1,4 +1,5 @@
-//! The Rust member of `cargo xtask large`, which describes its arguments and its lines.
+//! A member with a large state, which `cargo xtask large` starts and drives. Its arguments are settings as
+//! `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with the tag and the result.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -17,6 +18,7 @@ impl Application for Entries {
     type Command = Vec<u8>;
     type Answer = u64;
 
+    /// Inserts a range of keys. The command holds the first key and the count, followed by padding.
     fn apply(&mut self, command: Vec<u8>) -> u64 {
         let [first, count] = [0, 8].map(|at| u64::decode(&command[at..at + 8]).expect("eight bytes"));
         for key in first..first + count {

@@ -1,4 +1,6 @@
-//! The Rust member of `cargo xtask languages`, which describes its arguments and its lines.
+//! A member that keeps four sums, which `cargo xtask languages` starts and drives. Its arguments are settings
+//! as `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with the tag and the
+//! result.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -21,6 +23,8 @@ impl Application for Sums {
     type Command = Vec<u8>;
     type Answer = u64;
 
+    /// Adds to a sum, and returns its old value. The command holds the sum's index (1 byte), the amount (8
+    /// bytes) and padding.
     fn apply(&mut self, command: Vec<u8>) -> u64 {
         let (sum, amount) = (&mut self.0[usize::from(command[0])], u64::decode(&command[1..9]));
         std::mem::replace(sum, *sum + amount.expect("eight bytes"))
@@ -48,7 +52,7 @@ impl StateDigest for Sums {
     }
 }
 
-/// Writes per second, with so many tasks that each await their answers.
+/// Measures the writes per second of `tasks` tasks, each with one write in flight.
 async fn load(sums: &Replicated<Sums>, tasks: u64, time: Duration) -> StoreResult<u64> {
     let (begun, mut running) = (Instant::now(), tokio::task::JoinSet::new());
     for sums in (0..tasks).map(|_| sums.clone()) {
@@ -70,6 +74,7 @@ fn give_up(call: impl Future) {
     drop(std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())));
 }
 
+/// Abandons one call of each kind.
 fn cancel(sums: &Replicated<Sums>) {
     give_up(sums.leader_changed(sums.leader().map(|leader| leader.id)));
     give_up(sums.ended());

@@ -180,6 +180,7 @@ impl Machine {
         self.with(Replica::has_failed).unwrap_or(false)
     }
 
+    /// Whether the application still takes callbacks.
     fn listens(&self) -> bool {
         !self.is_muted() && !is_cancelled()
     }

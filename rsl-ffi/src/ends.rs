@@ -1,4 +1,7 @@
 //! How a machine ends: it is unloaded, ends by itself, or is released.
+//!
+//! As in the legacy library, the end of a machine normally ends the process. `keep_process` prevents that,
+//! and so can the application's exit policy.
 
 use std::ffi::{CStr, c_char};
 use std::sync::Arc;
@@ -40,6 +43,7 @@ pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
 fn attend(machine: &Machine, reason: StopReason) {
     let keep_process = match std::mem::replace(&mut *machine.life.lock(), Life::Ending) {
         Life::Running { own_threads, keep_process } => {
+            // Unloading does not end the process if the application has supplied the threads.
             keep_process || own_threads && reason == StopReason::Unloaded
         }
         Life::Idle | Life::Starting | Life::Ending => true,
@@ -97,6 +101,7 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
     if !matches!(machine.life(), Life::Running { .. } | Life::Ending) {
         return Ok(());
     }
+    // If waiting would deadlock, only begin the unload.
     let Some(_waiting) = Waiting::for_end_of(machine) else {
         replica.begin_unload();
         return Ok(());
@@ -114,7 +119,9 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_unload_all() {
     guard!((), [] {
+        // This thread cannot wait for a machine whose callback it is in, so that unload is only begun.
         let (begun, awaited): (Vec<_>, Vec<_>) = Machine::all().into_iter().partition(|one| one.is_inside_callback());
+        // Whether one of the unloads would have ended the process. The exit is postponed until all are done.
         let mut exits = false;
         for machine in awaited {
             exits |= matches!(machine.life(), Life::Running { own_threads: false, .. }) && !machine.is_muted();

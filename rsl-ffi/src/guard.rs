@@ -41,6 +41,7 @@ impl From<Refused> for Fail {
 
 thread_local! {
     static LAST_ERROR: RefCell<String> = const { RefCell::new(String::new()) };
+    // The number of nested process-wide callbacks that this thread is in.
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 

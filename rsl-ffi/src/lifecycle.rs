@@ -214,6 +214,8 @@ fn start(
     let started = cancellable(|| {
         crate::system::keep_descriptors_from_children();
         let replica = Replica::start(setup, application).map_err(fail)?;
+        // A callback may have cancelled the start, or released the machine. The replica is then unloaded at
+        // once, without callbacks and without ending the process.
         let is_given_up = is_cancelled() || machine.is_muted();
         machine.set_life(Life::Running { own_threads, keep_process: is_given_up });
         machine.muted.fetch_or(is_given_up, Ordering::SeqCst);

@@ -96,6 +96,7 @@ static HAS_USERS: AtomicBool = AtomicBool::new(false);
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
+    // Whether this thread is delivering an entry.
     static LOGGING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -349,6 +350,7 @@ impl Subscriber for Entries {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
+        // An id with an address consists of bit 48, the IPv4 address (32 bits) and the port (16 bits).
         let mut id = 1 << 48;
         let mut log = None;
         span.record(&mut |field: &Field, value: &dyn fmt::Debug| {
@@ -369,6 +371,7 @@ impl Subscriber for Entries {
         let metadata = event.metadata();
         let span = ENTERED.get()[0];
         let has_users = HAS_USERS.load(Ordering::Relaxed);
+        // The number of the replica's own log, if the span's id holds one.
         let number = u32::try_from(span ^ OWN_LOG).ok();
         // If the process uses only `Replicated`, entries without a replica go to the oldest replica's log, so
         // that they are not lost.
@@ -380,6 +383,7 @@ impl Subscriber for Entries {
         }
         let mut fields = Fields::default();
         event.record(&mut fields);
+        // Decode the address that `new_span` has put into the id.
         if let [0, 1, a, b, c, d, high, low] = span.to_be_bytes() {
             fields.add("replica", &SocketAddrV4::new([a, b, c, d].into(), u16::from_be_bytes([high, low])));
         }
@@ -417,6 +421,8 @@ impl Subscriber for Entries {
     }
 }
 
+/// The fields of an event. The message becomes `title`, two flags raise the level, and the rest becomes
+/// `text`.
 #[derive(Default)]
 struct Fields {
     title: String,

@@ -56,6 +56,8 @@ impl LogFiles {
         let path = file_path(&directory, &prefix, newest);
         let full = fs::metadata(&path).is_ok_and(|data| data.len() >= MAX_FILE);
         let next = if full { newest + 1 } else { newest };
+        // Begin as if the file before `next` were full, so that `next_file` opens `next`, now or at a later
+        // write.
         let mut files = LogFiles {
             directory,
             prefix,

@@ -36,6 +36,7 @@ const WINDOW: u64 = 4 << 20;
 /// the legacy library keeps one block, or four windows of `WINDOW` bytes plus a buffer for a read that spans
 /// two windows.
 const PIECES: usize = 5;
+/// The number of bytes that `skip` reads at a time.
 const SKIP: usize = 1 << 20;
 
 enum Source<'a> {
@@ -109,6 +110,7 @@ impl<'a> Reader<'a> {
     fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
         let position = self.position;
         let wanted = self.position.saturating_add(want);
+        // The range of the state to buffer: the current block, or up to the end of the read's last `WINDOW`.
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
             // The buffered range starts at a multiple of 64, so that each byte has the same alignment in

@@ -27,6 +27,7 @@ impl Waiting {
         let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
         let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
         let mut waits = WAITS.lock();
+        // Collect `machine` and all machines that it waits for, directly or through others.
         let mut awaited = BTreeSet::new();
         let mut next = vec![address(machine)];
         while let Some(one) = next.pop() {

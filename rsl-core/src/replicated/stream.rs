@@ -59,6 +59,7 @@ pub struct Stream<A: Replicable> {
     /// is known to match this member's set.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
+    /// The log entry that the commands in `ready` come from. It also holds their answers.
     taken: Option<Arc<AppliedDecree>>,
 }
 
@@ -74,6 +75,7 @@ impl<A: Replicable> Stream<A> {
     /// # Errors
     /// When the reader is too slow, this member is cut off, or the replica has ended.
     pub async fn next(&mut self) -> Result<Applied<A::Command>, StreamError> {
+        // A position of another set, such as one from before a restore, means nothing in this log.
         if self.history.is_some() && self.history != self.replicated.history() {
             return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
         }
@@ -145,6 +147,7 @@ impl<A: Replicable> Stream<A> {
         }
     }
 
+    /// Decodes commands of this log entry into `ready`, beginning at the position `next`.
     fn take(&mut self, decree: Arc<AppliedDecree>) {
         let time = decree.time().system();
         let mut next = decree.next_position();

@@ -20,6 +20,7 @@ const SHORT: Duration = Duration::from_millis(1);
 /// dropped, but no longer than the duration `OPEN`.
 pub(super) type Ticket = mpsc::Sender<()>;
 
+/// The reads that wait for the state's lock.
 #[derive(Debug, Default)]
 pub(super) struct Turnstile(Mutex<Vec<oneshot::Sender<Ticket>>>);
 
@@ -60,6 +61,7 @@ impl Drop for Closed<'_> {
             drop(read.send(ticket.clone()));
         }
         drop(ticket);
+        // Nothing is ever sent. The channel disconnects when the last read drops its ticket.
         let _ = returned.recv_timeout(OPEN);
     }
 }

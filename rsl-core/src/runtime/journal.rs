@@ -54,6 +54,7 @@ struct Queue {
     waiting: Vec<(JournalKey, Arc<dyn Journaled>)>,
     /// The keys of the replicas that have stopped cleanly since the last commit.
     left: Vec<JournalKey>,
+    /// The logs of all running replicas that use the journal.
     members: BTreeMap<JournalKey, Weak<dyn Journaled>>,
 }
 
@@ -80,6 +81,8 @@ impl OpenJournal {
         let (journal, earlier) = open_journal(disk, &directory, JOURNAL_SIZE, repairs, random())?;
         Ok(Arc::new_cyclic(|this: &Weak<OpenJournal>| {
             let this = this.clone();
+            // The writer's task commits until nothing waits. It returns true, and so ends, once the journal
+            // is dropped.
             let commit = move || this.upgrade().inspect(|journal| while journal.commit_round() {}).is_none();
             OpenJournal {
                 disk: Arc::clone(disk),
@@ -104,6 +107,7 @@ impl OpenJournal {
         self.has_failed.load(Ordering::SeqCst)
     }
 
+    /// Ends the journal's thread if it is idle.
     pub(super) fn dismiss(&self) {
         if let Some((workers, _)) = &self.writer {
             workers.dismiss();
@@ -217,6 +221,7 @@ impl OpenJournal {
         Ok(())
     }
 
+    /// Switches to the next journal file if the current one is full.
     fn rotate(&self, JournalFiles { journal, releasing }: &mut JournalFiles) {
         rotate_journal(journal, &self.directory, &mut OnWorker { journal: self, releasing });
         self.number.store(journal.number(), Ordering::Release);

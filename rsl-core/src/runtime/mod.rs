@@ -55,6 +55,7 @@ pub struct Runtime(pub(crate) Arc<SharedResources>);
 
 pub(crate) struct SharedResources {
     sharing: Sharing,
+    /// The number of replicas that have dedicated threads.
     with_own_threads: AtomicUsize,
     /// The number of replicas that are starting, not counting restarts in place.
     starting: AtomicUsize,
@@ -70,7 +71,8 @@ pub(crate) struct SharedResources {
     /// The workers that stop replicas. Stopping a replica waits for its callbacks.
     pub(crate) endings: Arc<Workers>,
     journals: Mutex<Vec<Arc<OpenJournal>>>,
-    /// The trunks of the runtime. `None` if the operating system provides no random numbers.
+    /// The connections that the replicas share, one to each other process. `None` if the operating system
+    /// provides no random numbers.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) replicas: Replicas,
     /// The default disk of all replicas of this runtime. Replicas can share a journal only if they use the

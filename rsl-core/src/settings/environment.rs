@@ -25,6 +25,7 @@ fn doubt(written: &str) -> Option<String> {
     // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
     let rest = capitals.strip_prefix("RSL_").filter(|rest| !rest.starts_with('_'))?;
     let name = if cfg!(windows) { &capitals } else { written };
+    // The setting that the name resembles, as `RSL_JOURNAL_DIR` resembles `journal`.
     let meant = Setting::find(rest).or_else(|| Setting::find(rest.strip_suffix("_DIR")?));
     let is_known = ALL.iter().any(|setting| setting.variable() == name)
         || OTHERS.iter().chain(&OF_BUILDS).any(|other| *other == name)
@@ -55,6 +56,7 @@ impl Setup {
         self.variables(|name| std::env::var_os(name))
     }
 
+    /// Applies the variable of each setting. `read` looks a variable up by its name.
     pub(crate) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
         let before = self.config.clone();
         let defaults = Config::defaults(PathBuf::new());

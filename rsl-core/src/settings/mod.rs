@@ -74,6 +74,7 @@ pub struct Setting {
     about: &'static str,
     /// Whether the setting's method belongs to [`ConfigBuilder`].
     is_parameter: bool,
+    /// Parses a text, checks its range, and stores the value in a configuration.
     store: fn(&mut Config, &OsStr, Range) -> Result<(), Bad>,
     /// Formats the setting's value in a configuration, for the diagnostic log.
     show: fn(&Config) -> String,
@@ -131,6 +132,7 @@ impl Config {
     pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];
+        // A legacy name ends in its unit, so `electionDelaySec` with `3` becomes the text `3 s`.
         let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
         let unit = units.into_iter().find(|(end, _)| letters(name).ends_with(end)).map(|(_, unit)| unit);
         let mut text = value.to_owned();

@@ -53,6 +53,7 @@ impl Config {
                 );
                 config
             };
+            // The setting still has its old default if storing that default changes nothing.
             if with(setting.default) == *self {
                 *self = with(value);
                 self.new_defaults.0 |= 1 << row;

@@ -127,6 +127,7 @@ impl Setup {
 }
 
 impl Config {
+    /// Whether the settings name any certificates to accept. That is what turns TLS on.
     const fn accepts_somebody(&self) -> bool {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }

@@ -54,6 +54,7 @@ pub(super) type Range = Option<(&'static str, &'static str)>;
 /// Why a text cannot be parsed as the value of a setting.
 #[derive(Debug)]
 pub(crate) enum Bad {
+    /// The text does not have the format of the setting's type.
     Form,
     /// The value is a number outside the allowed range, which the string describes.
     Range(String),
@@ -74,6 +75,7 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     /// Parses trimmed text. Returns `Ok(None)` for a number that the type cannot hold.
     fn parse(text: &str) -> Result<Option<Self>, Bad>;
 
+    /// Like `parse`, for text as the user gave it: untrimmed, and in any encoding.
     fn read(text: &OsStr) -> Result<Option<Self>, Bad> {
         Self::parse(text.to_str().ok_or(Bad::Form)?.trim())
     }
@@ -83,6 +85,7 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
         format!("{self:?}")
     }
 
+    /// Replaces `self` with the value in `text`, if that value is within `range`.
     fn store(&mut self, text: &OsStr, range: Range) -> Result<(), Bad> {
         let value = Self::read(text)?.filter(|value| within(value, range).is_ok());
         let allowed =

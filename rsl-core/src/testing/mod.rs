@@ -146,6 +146,7 @@ impl<A: Replicable> TestSet<A> {
         let start: Start<A> = Box::new(move |settings, path| {
             let open = again.clone();
             let own = path.to_owned();
+            // Only a state in memory, which has no notes, is created anew for each load.
             let create = note.is_none().then(|| (Arc::new(move || open(&own)) as _, objects));
             Box::pin(bindings::start(adjust(settings), again(path), create))
         });
@@ -158,6 +159,7 @@ impl<A: Replicable> TestSet<A> {
         self.running.get(member)?.as_ref()
     }
 
+    /// Founds the set: starts all members, and waits until they vote and one leads.
     async fn found(count: u8, open: Open<A>, note: Option<ReadNote<A>>, start: Start<A>) -> TestSet<A> {
         assert!((1..255).contains(&count), "a set has 1 to 254 members");
         let addresses = Addresses::find(count);
@@ -317,6 +319,7 @@ impl<A: Replicable> TestSet<A> {
         self.compare(&view).await.unwrap_or_else(|views| panic!("the states differ: {views}"))
     }
 
+    /// Returns the view that all connected members agree on, or else a text with the view of each.
     async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
         let mut before = Vec::new();
         let end = Instant::now() + WAIT_TIMEOUT;

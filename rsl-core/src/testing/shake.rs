@@ -62,6 +62,8 @@ impl<A: Replicable> TestSet<A> {
         // the commands.
         for round in 0..=faults {
             let member = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
+            // The fault hits `member`. With 0 it is cut off during the writes, and with 1 it is stopped. With
+            // 2 it restarts after a checkpoint, and with 3 it also loses its files.
             let fault = (round > 0).then(|| random.below(4));
             match fault {
                 Some(0) => self.partition(&[member]),
@@ -84,6 +86,7 @@ impl<A: Replicable> TestSet<A> {
                 Some(3) => self.wipe(member).await,
                 _ => self.heal(),
             }
+            // Once a member has restarted, a difference is blamed on `load`.
             has_loaded |= fault > Some(0);
             let when = |what| format!("in round {round} of seed {seed}, {what}");
             match self.compare(&view).await {
@@ -111,6 +114,7 @@ impl<A: Replicable> TestSet<A> {
         Origin { open: Arc::clone(&self.open), note: self.note, parent, saved: None }
     }
 
+    /// Checks that a member's state looks the same after it is saved and loaded into a new application.
     fn reload<V: PartialEq + Debug>(&self, member: usize, view: impl Fn(&A) -> V) -> Result<(), String> {
         let directory = tempfile::tempdir_in(&self.directory).expect("a temporary directory");
         match self.member(member).save_and_load(&mut (self.open)(directory.path()), view) {

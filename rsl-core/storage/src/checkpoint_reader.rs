@@ -94,6 +94,7 @@ impl CheckpointError {
         }
     }
 
+    /// Returns the file offset of the damaged block, if that is what a read has failed on.
     fn damaged(error: &io::Error) -> Option<u64> {
         error.get_ref().and_then(|inner| inner.downcast_ref::<DamagedBlock>()).map(|block| block.0)
     }
@@ -113,6 +114,7 @@ pub struct CheckpointReader {
     said_length: u64,
     layout: BodyLayout,
     file_size: u64,
+    /// The size of the application's state. Like `position`, it counts neither the header nor checksums.
     length: u64,
     position: u64,
     /// The most recently read block. `block_at` is the offset of its first data byte.
@@ -280,6 +282,7 @@ impl CheckpointReader {
             return Ok(0);
         }
         let Some(block) = self.layout.block_at(self.position, self.length) else {
+            // The body has no blocks, so there is nothing to verify.
             let rest = usize::try_from(self.length - self.position).unwrap_or(usize::MAX).min(into.len());
             let offset = self.layout.start() + self.position;
             read_exact_at(&*self.file, offset, &mut into[..rest])?;

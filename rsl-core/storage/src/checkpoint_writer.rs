@@ -198,11 +198,12 @@ impl<'a> Scratch<'a> {
             // replica would later assume that an operator had placed the file in this directory [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
+        // If a legacy program must not start from this checkpoint, the guard file precedes the rename.
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
-        // If an unreadable or damaged checkpoint already has this name, it is replaced by the new file, which
-        // is known to be complete.
+        // A checkpoint may already have this name. It is replaced if it is damaged, or if it is *withdrawn*:
+        // it was saved during an upgrade, and the new file does not name the same build.
         let is_withdrawn = || {
             let existing =
                 CheckpointReader::open(&*self.directory.disk, &name).map(beginning).unwrap_or_default();
@@ -425,6 +426,7 @@ impl<'a> CheckpointWriter<'a> {
             return Err(io::Error::from(kind).into());
         }
         self.put_block()?;
+        // The header has a field for the file size from version 4 on.
         if self.header.version.has_string_ids() {
             self.header.size = self.offset;
         }

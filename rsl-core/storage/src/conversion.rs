@@ -52,28 +52,21 @@ impl fmt::Debug for Conversion<'_> {
 /// One change that a conversion makes to a file.
 #[derive(Debug)]
 enum Change {
-    Cut {
-        log: Decree,
-        at: u64,
-        bytes: u64,
-        tail: &'static str,
-    },
-    Checkpoint {
-        decree: Decree,
-        from: ProtocolVersion,
-        to: Option<ProtocolVersion>,
-        members: MemberSet,
-    },
-    Log {
-        log: Decree,
-        votes: usize,
-    },
+    /// Truncates a log at the offset `at`. `tail` describes the removed bytes for the operator.
+    Cut { log: Decree, at: u64, bytes: u64, tail: &'static str },
+    /// Rewrites a checkpoint with these members, and in the version `to` if that is set.
+    Checkpoint { decree: Decree, from: ProtocolVersion, to: Option<ProtocolVersion>, members: MemberSet },
+    /// Replaces the members in a log's reconfigurations. `votes` is their number.
+    Log { log: Decree, votes: usize },
+    /// Writes a first record to the log that follows the checkpoint.
     FirstRecord(Decree),
     /// Removes a file that applies only to the old set.
     OldSet(&'static str),
     /// Replaces the identity of the old set with that of the new set.
     NewSet(Lineage),
+    /// Removes the guard file, which keeps a legacy program from starting.
     Guard,
+    /// Copies the journal's records into the logs, and detaches the directory from the journal.
     Journal,
 }
 
@@ -198,6 +191,8 @@ impl<'a> Conversion<'a> {
             // would conclude that its logs are lost, and wait for the other members.
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
+            // Give the new set an identity, or remove the identity file if the old set had none. A member
+            // that has diverged from the majority cannot begin a new set.
             let lineage = self.new_lineage(members, history.start.accepted.decree());
             plan.problems.extend(difference(&**self.disk, self.dir));
             let unnamed = lineage.is_none().then_some(IDENTITY_FILE);
@@ -270,6 +265,7 @@ impl<'a> Conversion<'a> {
         is_read: &dyn Fn(Decree) -> bool,
         plan: &mut ConversionPlan,
     ) -> io::Result<()> {
+        // The replacements that the operator has named, and whose decree has not been found yet.
         let mut missing: Vec<_> = self.log_members.iter().collect();
         for log in logs {
             let path = self.path(FileName::Log(*log));
@@ -342,6 +338,7 @@ impl<'a> Conversion<'a> {
         // Versions 4, 5 and 6 share one layout.
         let to =
             to.filter(|to| to.has_string_ids() != header.version.has_string_ids() || header.version < *to);
+        // The vote in the header may be a reconfiguration, whose members must be replaced too.
         let proposed = header.next_vote.reconfiguration().zip(self.members.as_ref());
         let proposes_others = proposed.is_some_and(|(set, list)| set.succeeded_by(list.clone()) != **set);
         let changes = to.is_some() || proposes_others || known.is_none_or(|known| **known != members);
@@ -438,6 +435,8 @@ impl<'a> Conversion<'a> {
         log.close()
     }
 
+    /// Verifies that a replica would start with the same history as before, and with the new members if any
+    /// were given.
     fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
         let Some(before) = &plan.before else {
             // The conversion has only detached the directory from its journal, so check only that. It does

@@ -237,8 +237,8 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Keep the marker file `SIGN_FILE`. Without it, an earlier release would conclude that a legacy
-            // program has run in this directory.
+            // Keep a partly copied checkpoint, whose transfer can be resumed. Also keep `SIGN_FILE`, without
+            // which an earlier release would conclude that a legacy program has run here.
             if entry.is_file
                 && entry.name != SIGN_FILE
                 && super::partial_copy::source_in(&entry.name).is_none()
@@ -407,6 +407,8 @@ impl Directory {
         self.remove_mark_if(|mark| Promise::lost_in(mark).is_none())
     }
 
+    /// Clears `relearn` in the promise file if `is_over` accepts its value. That value is either the position
+    /// of the last missing vote, or a marker that anything may be lost (`Promise::all_lost`).
     fn remove_mark_if(&self, is_over: impl FnOnce(Position) -> bool) -> io::Result<()> {
         let _changing = self.changing();
         let known = read_promise(&*self.disk, &self.path)?;

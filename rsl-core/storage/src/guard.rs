@@ -75,6 +75,7 @@ impl LegacyBarrier {
         sets.any(|set| set.nodes.iter().any(|node| !node.is_voting())).then_some(LegacyBarrier::NonVoting)
     }
 
+    /// Returns the barrier that the contents of the identity file show.
     pub(super) fn in_record(record: &DirectoryRecord) -> Option<LegacyBarrier> {
         let differs = record.differs.map(|_| LegacyBarrier::Differs);
         differs.or(record.has_non_voting.then_some(LegacyBarrier::NonVoting))
@@ -89,6 +90,8 @@ impl LegacyBarrier {
         Ok(StoredPosition::pointer_in(checkpoint)?.map(|_| LegacyBarrier::StateOnDisk))
     }
 
+    /// Like `find`, with a listing that the caller has read. `InvalidData` means a damaged file: a damaged
+    /// promise file is a barrier, and a damaged identity file is not.
     fn among(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<LegacyBarrier>> {
         if listing.has(JOURNAL_FILE) {
             return Ok(Some(LegacyBarrier::Journal));

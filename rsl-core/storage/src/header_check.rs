@@ -102,11 +102,15 @@ pub(super) fn check_beside(
 ) -> Result<(), CheckpointError> {
     let Some(own) = &header.configuration else { return Ok(()) };
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
+    // `agree` counts the other checkpoints of this configuration that have the same members. `differ`
+    // describes those that differ in one bit: (decree of the first, their count, members of the first).
     let mut agree = 0;
     let mut differ = None;
     for other in others {
         let Some(found) = &other.configuration else { continue };
         let at = other.executed;
+        // Configuration numbers never fall as decrees rise. If the next vote is a real one, it has already
+        // confirmed this header's number.
         let backwards =
             if at < header.executed { found.number > own.number } else { found.number < own.number };
         if backwards && is_placeholder(header) {
@@ -133,6 +137,7 @@ pub(super) fn check_beside(
         }
     }
     let Some((at, count, theirs)) = differ else { return Ok(()) };
+    // The list that more checkpoints hold is taken to be right. This checkpoint counts too.
     if agree + 1 > count || (agree + 1 == count && is_likelier(&own.members, theirs, header, given)) {
         return Ok(());
     }

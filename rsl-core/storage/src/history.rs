@@ -122,8 +122,10 @@ impl History {
     /// Whether the directory has a checkpoint but no log record after it.
     pub(super) fn lacks_record(&self) -> bool {
         let PlannedStart { checkpoint, accepted, promised, logs, .. } = &self.start;
+        // A set that has only been bootstrapped needs no record yet.
         let has_history =
             checkpoint.is_some_and(|info| info.decree > Decree::ZERO || *promised > Ballot::EMPTY);
+        // A log must hold the accepted vote. A placeholder is never logged, so any record will do for it.
         let holds_it = |log: &LogFileInfo| {
             (accepted.ballot() == Ballot::EMPTY && log.len > 0)
                 || log.votes.is_some_and(|(_, last)| last >= accepted.decree())

@@ -58,7 +58,7 @@
 //! | `clean-up` | [`Directory::retain_from`] |
 
 #![forbid(unsafe_code)]
-// They panic if the output is closed or the disk is full [HARD-581].
+// The print macros panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod aside;

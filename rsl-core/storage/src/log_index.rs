@@ -28,6 +28,7 @@ pub struct LogIndex {
 /// A log file that other members can fetch.
 #[derive(Clone)]
 pub struct IndexedLog {
+    /// The decree in the file's name.
     pub(super) name: Decree,
     pub(super) file: LogFile,
     /// Decree of the first vote record.
@@ -349,6 +350,7 @@ impl LogIndex {
                 .skip(at + 1)
                 .any(|later| later.last().is_some() && later.first <= decree && later.first < last)
         };
+        // Find the file and offset to start at. A log without votes can only be the start for decree 0.
         let start = files.iter().enumerate().find_map(|(at, log)| match log.last() {
             None => (decree == Decree::ZERO).then_some((at, 0)),
             Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
@@ -405,6 +407,7 @@ impl LogIndex {
         let files = self.read();
         let mut count = LONGEST_RUN;
         let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
+        // Search from the newest file backwards. Each file that begins after `decree` shortens the run.
         for log in files.iter().rev().filter(|log| log.last().is_some()) {
             if log.first > decree {
                 count = count.min(steps(decree, log.first));

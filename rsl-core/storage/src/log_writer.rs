@@ -210,6 +210,8 @@ impl LogWriter {
             return Err(error.clone());
         }
         self.waiting += 1;
+        // Over zeroes, each record is a batch with its own sync. If too many wait, stop using zeroes, and
+        // merge the batches of each file into one.
         if self.waiting > MOST_ALONE {
             self.preallocation.pause();
             self.pending.dedup_by(|next, batch| batch.take_in(next));
@@ -353,6 +355,8 @@ impl LogWriter {
         self.preallocation = Preallocation::new(self.end, 0);
     }
 
+    /// Writes and syncs one batch, in a new file if the batch begins one, and then adds its votes to the
+    /// index.
     fn write(&mut self, batch: &mut Batch) -> std::io::Result<()> {
         let created = match batch.new_log {
             Some(name) => {
@@ -375,6 +379,7 @@ impl LogWriter {
             }
             written.and_then(|()| file.sync())
         };
+        // A short batch goes through the page cache. A long one bypasses it, and is synced piece by piece.
         if let Some(bytes) = batch.bytes.whole().filter(|bytes| bytes.len() < UNCACHED) {
             sync_after(file.write_at(start, bytes))?;
         } else {
@@ -402,7 +407,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Like [`create_log`], which would wait forever for a log that this writer itself protects.
+    /// Like [`create_log`], but reuses the index's handle if the file is already open. On Windows, opening
+    /// the file again would wait forever for that handle.
     fn create(&self, name: Decree) -> std::io::Result<Arc<dyn DiskFile>> {
         if self.disk.protects_open_logs()
             && let Some(file) = self.index.kept_open(name)

@@ -80,12 +80,14 @@ impl Survivor {
                 one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
             })
             .collect();
+        // Two votes with the same link follow the same history.
         let continues =
             |vote: &Vote| vote.is_linked() && successors.iter().any(|known| known.link() == vote.link());
         survivors
             .iter()
             .filter(|one| one.start().executed == chosen || one.history.vote_at(next).is_some_and(continues))
             .max_by_key(|one| {
+                // Between equal votes, prefer a directory that has lost nothing.
                 let PlannedStart { accepted, relearn, .. } = one.start();
                 (accepted.ballot(), accepted.decree(), one.history.unreached().is_none(), relearn.is_none())
             })
@@ -170,6 +172,7 @@ impl Survivor {
         let owner = members.first().map_or(MemberId::EMPTY, |node| node.id);
         let mut ballot = Ballot::new(promised.max(accepted.ballot()).id.saturating_add(1), owner);
         let mut number = voting_configuration.number.max(accepted.header().configuration);
+        // The payload of a linked vote names the last chosen decree.
         let header = |decree: Decree, number, ballot, is_linked: bool| Header {
             payload: if is_linked { decree.previous().0 } else { 0 },
             ..Header::new(version, owner, decree, number, ballot)
@@ -177,6 +180,7 @@ impl Survivor {
         let decision = |vote: &Vote| {
             Record::Decision(header(vote.decree(), vote.header().configuration, vote.ballot(), false))
         };
+        // 1. Propose the newest accepted vote again under the new ballot.
         let again = header(accepted.decree(), number, ballot, accepted.is_linked());
         let mut last = if accepted.ballot() == Ballot::EMPTY {
             Vote::new(again, &VoteContent::default())?
@@ -185,6 +189,7 @@ impl Survivor {
         };
         let mut records = vec![Record::Vote(last.clone())];
         let mut cookie = voting_configuration.members.cookie.clone();
+        // 2. If that vote is a reconfiguration, decide it, and begin its configuration with an empty vote.
         if let Some(proposed) = accepted.reconfiguration() {
             cookie = proposed.cookie.clone();
             records.push(decision(&last));
@@ -195,6 +200,7 @@ impl Survivor {
             last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
             records.push(Record::Vote(last.clone()));
         }
+        // 3. Propose and decide the change to the new members.
         let link = last.link().map(|_| Link::to(&last));
         let set = Arc::new(MemberSet { nodes: members.to_vec(), cookie });
         let content = VoteContent { reconfiguration: Some(set), ..VoteContent::default() };

@@ -83,6 +83,8 @@ impl Directory {
             }
         };
         let last = last?;
+        // Within a configuration, a linked vote must name `last` as its predecessor. Otherwise `last` may
+        // come from a deposed primary.
         let is_proved = !next.is_linked() || is_decided || next.is_linked_to(&last);
         let leads_on = next.decree().follows(last.decree()) && may_follow(next, &last, is_decided);
         (is_proved && leads_on).then_some((log, first?))

@@ -147,6 +147,7 @@ impl DiskFile for OsFile {
             let _ = self.file.set_modified(modified);
         }
         self.file.sync_all()?;
+        // Read the bytes back from the device, and compare them with what was written.
         sys::leave_cache(&self.file, first, None);
         let mut stored = Checksum::new();
         let mut offset = first;

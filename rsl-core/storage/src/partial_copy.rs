@@ -57,6 +57,8 @@ pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u
     }
     let mut sum = Checksum::new();
     sum.update([header.executed.0, body, block, offset].map(u64::to_le_bytes).as_flattened());
+    // Hash these ranges of the body, given as (end, length): the stored checksum of each complete block, and
+    // the last bytes before `offset`.
     let sums = (1..=offset / block).map(|count| (count * block, 8));
     for (end, length) in sums.chain([(offset, offset.min(OVERLAP))]) {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
@@ -116,6 +118,7 @@ impl Directory {
         let mut first = Vec::new();
         stream.take(MAGIC.len() as u64).read_to_end(&mut first)?;
         if first != MAGIC {
+            // The source sends the file from its beginning.
             let stream = &mut first.as_slice().chain(stream);
             let (header, expected) = begin_copy(stream, request)?;
             self.drop_partial_copy();
@@ -135,6 +138,8 @@ impl Directory {
         finish_copy(scratch, &header, (position, Some(header.size)), request, stream)
     }
 
+    /// Opens the partial copy, and checks it against the source's checksum `proof`. Returns the file, its
+    /// header, and the file offset at which the copy continues.
     fn reopen(
         &self,
         source: SocketAddrV4,

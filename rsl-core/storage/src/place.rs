@@ -28,6 +28,8 @@ impl Directory {
     /// example after a mount.
     pub fn place(&self) -> io::Result<Whereabouts> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        // `self.disk` follows a moved directory if the system allows that, whereas `by_path` sees whatever is
+        // at the path now.
         let by_path = self.by_path.as_ref().unwrap_or(&self.disk);
         let (place, disk) = match lock.as_ref().map(|lock| lock.place()) {
             None | Some(LockPlace::Held) => return Ok(Whereabouts::AtItsPath),
@@ -46,6 +48,7 @@ impl Directory {
                 (Whereabouts::Moved, &self.disk)
             }
         };
+        // The lock file was deleted, so take the lock again.
         match disk.lock(self.path()) {
             Ok(new) => *lock = Some(new),
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {

@@ -115,6 +115,8 @@ impl Preallocation {
         }
     }
 
+    /// Writes more zeroes after the record at `start..end`, if that record passes the end of the present
+    /// ones.
     fn zero(&mut self, file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
         if end <= self.zeroed_until {
             return Ok(());
@@ -123,6 +125,8 @@ impl Preallocation {
             0 => (Preallocation::ZEROES as u64, FIRST_ZEROES),
             zeroes => (zeroes, zeroes),
         };
+        // `ahead` is the number of zeroes to write. It grows with the file from `fewest` to `usual`, and
+        // beyond that for short records.
         let is_short = end - start <= usual / 32;
         let ahead = if start >= usual && is_short { GROWTH * usual } else { start.clamp(fewest, usual) };
         let is_long = end - start > ahead / 4;

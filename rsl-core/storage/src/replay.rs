@@ -1,5 +1,9 @@
 //! Replays a data directory: selects a checkpoint, then reads the logs [STOR-59]. The replay writes only two
 //! kinds of files: checkpoints that replayed requests ask for, and marker files for copied checkpoints.
+//!
+//! A vote is executed only once a later record proves that it was chosen. Up to protocol version 6, that is
+//! the vote for the next decree. A *linked* vote (version 7) identifies its predecessor and names the last
+//! chosen decree, so several votes may be waiting. A Decision record proves a reconfiguration.
 
 mod choice;
 mod damage;
@@ -97,6 +101,7 @@ pub(super) struct Replay<'a> {
     /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named
     /// after a decree above `executed`, but holds a linked vote below `executed`.
     has_replaced: bool,
+    /// The position up to which the replica must fetch lost votes again before it may vote.
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
     pub(super) saving_refused: bool,
@@ -130,6 +135,7 @@ pub(super) struct Replay<'a> {
     last_chosen: Decree,
     /// The configuration number after the last Vote or Decision record that was read.
     last_configuration: u32,
+    /// The bad vote at the end of an earlier log, until a later vote repeats its decree.
     hidden: Option<Hidden>,
 }
 
@@ -232,9 +238,8 @@ impl<'a> Replay<'a> {
         self.require_members()?;
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
-        // `relearn` is the position up to which the replica must fetch lost votes again. Clear it if the
-        // accepted vote has reached that position. Like the engine, compare the decree first, then the
-        // ballot. A linked vote must reach both the decree and the ballot.
+        // Clear `relearn` if the accepted vote has reached it. Like the engine, compare the decree first,
+        // then the ballot. A linked vote must reach both the decree and the ballot.
         self.relearn = self.relearn.filter(|wanted| {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
@@ -343,7 +348,8 @@ impl<'a> Replay<'a> {
         {
             let found = loaded.next_vote.position();
             if self.has_replaced {
-                // The next log needs a name that the replaced votes have taken.
+                // The logs from this decree on hold only replaced votes. Set them aside, because new logs
+                // need their names.
                 let first = self.logs.iter().position(|log| log.indexed.name >= found.decree);
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
@@ -388,6 +394,7 @@ impl<'a> Replay<'a> {
         }
     }
 
+    /// Fails if the replica has been part of a set, but neither its files nor the caller name the members.
     fn require_members(&self) -> Result<(), RestoreError> {
         if self.settings.initial_members.is_some() || !self.state_configuration.members.nodes.is_empty() {
             return Ok(());

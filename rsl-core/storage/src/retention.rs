@@ -44,6 +44,7 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     // This is the oldest checkpoint before the deletions, because a restart from it must find its log.
     if let Some(oldest) = checkpoints.first() {
         let surplus = logs.len().saturating_sub(retention.max_logs.max(1));
+        // A log is named after its first decree, so the next log's name shows where it ends.
         let covered = logs.windows(2).take(surplus).take_while(|pair| pair[1] <= oldest.next());
         names.extend(covered.map(|pair| FileName::Log(pair[0])));
     }

@@ -154,6 +154,7 @@ impl CheckpointRewrite {
     /// valid checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
         self.put_block()?;
+        // The header has a field for the file size from version 4 on.
         if self.header.version.has_string_ids() {
             self.header.size = self.size;
         }
@@ -231,6 +232,7 @@ pub fn made_header(
     if executed == Decree::ZERO || executed == Decree(u64::MAX) {
         return Err(RewriteError::Decree(executed));
     }
+    // The header names the members from version 3 on.
     let named = version.has_configuration();
     if named && members.is_none() {
         return Err(RewriteError::NoMembers);
@@ -265,6 +267,7 @@ pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let ballot = header.next_vote.ballot();
     let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
     // Exclude decree 1, because a normally bootstrapped set also starts a configuration at that decree.
+    // Versions 1 and 2 store no configuration, and there the sign is a ballot without a member.
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
 }
 

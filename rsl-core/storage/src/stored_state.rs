@@ -193,6 +193,7 @@ impl Resume {
     ) -> io::Result<Resume> {
         let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
         let pointer = checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten();
+        // The decree that the state on disk must have reached.
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let is_whole = executed.is_some() && pointer.is_none();
         let is_loading = stored.is_loading();
@@ -255,7 +256,8 @@ impl Resume {
     pub fn check(&self, recovered: &Recovered) -> Result<(), Mismatch> {
         let log = StoredPosition { set: self.set, decree: recovered.accepted.decree() };
         let is_ahead = self.stored.decree > log.decree && (self.is_unused || recovered.relearn.is_none());
-        // A recovery adds decrees without requests, and its set has not voted yet.
+        // A recovery adds only decrees without requests, and the new set has not voted yet. So a state beyond
+        // the recovery's decree is left over from the old set.
         let is_left = self.is_unused && self.is_after_fork && recovered.accepted.ballot() == Ballot::EMPTY;
         if self.is_foreign || is_ahead || is_left {
             return Err(Mismatch { stored: self.stored, log, is_foreign: self.is_foreign });

@@ -153,6 +153,7 @@ mod guarded {
             Some(place) => {
                 give_away(disk, &open_in(&place, path, OFlags::RDONLY | OFlags::DIRECTORY)?, &place.0, 0o2775)
             }
+            // `Temp` exists already. Opening it fails if it is a link.
             None if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() => {
                 open_directory(path).map(drop)
             }

@@ -2,7 +2,7 @@
 //! waits for [`sockets`]. Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
-// They panic if the output is closed or the disk is full [HARD-581].
+// The print macros panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod descriptors;

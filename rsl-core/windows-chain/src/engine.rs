@@ -19,7 +19,7 @@ use windows_sys::Win32::Security::Cryptography::{
     szOID_PKIX_KP_SERVER_AUTH, szOID_SERVER_GATED_CRYPTO, szOID_SGC_NETSCAPE,
 };
 
-/// The flags of a chain whose revocation lists cannot be had.
+/// The flags of a chain whose revocation lists are unavailable.
 const STATUS_UNKNOWN: u32 = CERT_TRUST_REVOCATION_STATUS_UNKNOWN | CERT_TRUST_IS_OFFLINE_REVOCATION;
 /// From 1601, where the time of Windows starts, to 1970.
 const BEFORE_UNIX_EPOCH: Duration = Duration::from_secs(11_644_473_600);
@@ -27,25 +27,25 @@ const BEFORE_UNIX_EPOCH: Duration = Duration::from_secs(11_644_473_600);
 /// What the owner of a certificate does in the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// It has connected.
+    /// The owner has opened the connection.
     Client,
-    /// It has accepted.
+    /// The owner has accepted the connection.
     Server,
 }
 
 /// What is known about the revocation of a valid chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revocation {
-    /// No certificate is revoked, or nobody has asked.
+    /// No certificate is revoked, or revocation was not checked.
     Clear,
-    /// A certificate names no list, or its list cannot be had.
+    /// A certificate names no revocation list, or its list is unavailable.
     Unknown,
 }
 
 /// Decides which roots are trusted.
 #[derive(Clone, Debug, Default)]
 pub struct Engine {
-    /// `None`: those of the system.
+    /// The trusted roots in DER form, or `None` for those of the system.
     roots: Option<Vec<Vec<u8>>>,
 }
 
@@ -56,9 +56,9 @@ impl Engine {
         Engine { roots: Some(roots) }
     }
 
-    /// Builds the best chain of a certificate in DER form at `time` after 1970, from `others` and the stores
-    /// of the system. The call waits for downloads of issuers and, with `check_revocation`, of lists: for
-    /// about `timeout` each.
+    /// Builds the best chain for `certificate`, from the intermediates in `others` and the system's stores.
+    /// All are in DER form. Validity is judged at `time`, counted from 1970. The call may download issuers
+    /// and, with `check_revocation`, revocation lists, and waits about `timeout` for each.
     ///
     /// # Errors
     /// When the certificate is malformed. A chain that is not trusted is no error here.
@@ -139,6 +139,7 @@ impl Chain {
         }
     }
 
+    /// The `CERT_TRUST_*` error flags of the whole chain.
     fn flaws(&self) -> u32 {
         // SAFETY: the context lives as long as `self`.
         unsafe { (*self.context).TrustStatus.dwErrorStatus }
@@ -259,7 +260,7 @@ struct Handle(HCERTCHAINENGINE);
 impl Handle {
     fn new(roots: &[Vec<u8>]) -> io::Result<Handle> {
         let roots = Store::new(roots.iter().map(Vec::as_slice))?;
-        // The structure as Windows 7 has it. Wine knows no later one.
+        // Pass the size that the structure had in Windows 7, because Wine accepts no later layout.
         let known = std::mem::offset_of!(CERT_CHAIN_ENGINE_CONFIG, dwExclusiveFlags);
         let config = CERT_CHAIN_ENGINE_CONFIG {
             cbSize: u32::try_from(known).map_err(io::Error::other)?,

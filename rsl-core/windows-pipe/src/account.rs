@@ -86,7 +86,9 @@ impl Account {
     /// The security descriptor of an object that this account owns, and that only it and administrators may
     /// open.
     pub(crate) fn exclusive_rights(&self) -> io::Result<Allocated> {
-        // Without a named owner, the objects of an administrator belong to the group.
+        // In SDDL: this account is the owner (`O:`), nothing is inherited (`D:P`), and full access (`FA`)
+        // goes to the account and to administrators (`BA`). Without `O:`, an administrator's objects would
+        // belong to the group.
         let text = wide(&format!("O:{0}D:P(A;;FA;;;{0})(A;;FA;;;BA)", self.0));
         let mut descriptor = Allocated(null_mut());
         // SAFETY: the text ends with a zero, the result can be written, and the place for its size may be

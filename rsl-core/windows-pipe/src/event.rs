@@ -52,7 +52,8 @@ pub(crate) unsafe fn complete(
     timeout: Option<Duration>,
     begin: impl FnOnce(*mut OVERLAPPED) -> BOOL,
 ) -> io::Result<usize> {
-    // With a quick peer no operation waits, so the wait alone would never notice.
+    // Check `stop` first. With a fast peer every operation completes at once, and never reaches the wait
+    // below.
     if stop.is_set() {
         return Err(io::ErrorKind::ConnectionAborted.into());
     }

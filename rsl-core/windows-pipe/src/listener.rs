@@ -53,7 +53,7 @@ impl Listener {
         Ok((Listener { name: name.to_owned(), owner, next, stop: Arc::clone(&stop) }, Stopper(stop)))
     }
 
-    /// What [`Pipe::owner`] gives its clients.
+    /// The account that owns the pipe. Clients see it through [`Pipe::owner`].
     #[must_use]
     pub const fn owner(&self) -> &Account {
         &self.owner
@@ -73,7 +73,8 @@ impl Listener {
             return Ok(None);
         }
         let following = match connected {
-            // These two say that a client came before the call, and that it has also left already.
+            // Two errors count as a connection: the client came before the call (`ERROR_PIPE_CONNECTED`), or
+            // has already left again (`ERROR_NO_DATA`).
             Err(error) if !is(&error, ERROR_PIPE_CONNECTED) && !is(&error, ERROR_NO_DATA) => Err(error),
             Ok(_) | Err(_) => instance(&self.name, &self.owner, 0),
         };

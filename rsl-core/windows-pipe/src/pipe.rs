@@ -15,10 +15,10 @@ use windows_sys::Win32::Storage::FileSystem::{
 use crate::event::{Event, complete};
 use crate::{Account, is};
 
-/// The size of the buffer in each direction. No operation moves more, so that a timeout means a peer that
-/// stands still.
+/// The size of the buffer in each direction. No read or write transfers more, so a timeout means that the
+/// peer has stalled.
 pub(crate) const BUFFER: u32 = 64 * 1024;
-/// The pause of a client while the listener takes another one.
+/// How long a client waits before it retries, while the listener is accepting another client.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
 /// A connection. After it is dropped the peer still reads what was written, and then the end.
@@ -100,7 +100,7 @@ impl Read for &Pipe {
 
 impl Write for &Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // The peer could take a write of nothing for the end.
+        // The peer could mistake an empty write for the end of the stream.
         if bytes.is_empty() {
             return Ok(0);
         }
@@ -114,7 +114,8 @@ impl Write for &Pipe {
         }
     }
 
-    /// Nothing is held back here. The flush of the system would wait for the peer without a limit.
+    /// Does nothing, because this type buffers nothing. `FlushFileBuffers` would wait for the peer without a
+    /// timeout.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -140,7 +140,8 @@ impl Drop for Object {
     }
 }
 
-/// A snapshot of the application. It may refer to the state that it was taken from.
+/// The application's pointer to a snapshot, and the state, which is kept alive because the snapshot may refer
+/// to it.
 struct Taken(Opaque, Arc<Object>);
 
 impl Taken {

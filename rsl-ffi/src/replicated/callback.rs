@@ -27,7 +27,9 @@ pub(super) enum Inside {
 
 thread_local! {
     static INSIDE: Cell<Inside> = const { Cell::new(Inside::Nothing) };
+    // The reason that the running callback has passed to `rsl_callback_failed`.
     static FAILURE: Cell<Option<String>> = const { Cell::new(None) };
+    // The result of `rsl_command_is_trusted` for the batch that is being applied.
     pub(super) static IS_TRUSTED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -196,6 +198,7 @@ pub(super) fn reading(
 
 /// Runs one read or write, unless an earlier one has failed. An error or a panic is recorded in `failure`.
 fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>) -> Result<T, Fail> {
+    // Store an error in advance, which remains if `step` panics.
     let result = match failure.replace(io::ErrorKind::Other.into()) {
         Some(earlier) => Err(earlier),
         None => step(),

@@ -30,6 +30,7 @@ struct Thread {
     /// The queue of calls that are ready to be polled again.
     woken: mpsc::UnboundedSender<Runnable>,
     stopwatch: Arc<Stopwatch>,
+    /// Dropping this sender ends the thread.
     _alive: oneshot::Sender<()>,
 }
 
@@ -44,6 +45,7 @@ impl Done {
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
 
+    /// Calls the completion callback with an `rsl_outcome` that borrows from `outcome`.
     pub(super) fn complete(self, outcome: &Outcome) {
         let owned = |text: &str| Some(text).filter(|text| !text.is_empty()).map(c_text);
         let lent = |text: &Option<CString>| text.as_deref().unwrap_or(c"").as_ptr();

@@ -100,6 +100,7 @@ pub unsafe extern "C" fn rsl_replica_write(
             let call = move || async move {
                 match (&command, key) {
                     (Ok(command), Ok(key)) => bindings::write_with_key(&member, key, command, timeout).await.into(),
+                    // The command or the key was refused, and that error becomes the outcome.
                     (_, key) => command.and(key).map(drop).into(),
                 }
             };

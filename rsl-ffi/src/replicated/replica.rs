@@ -97,6 +97,7 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let again = Arc::clone(table);
     first.state().map_err(failed)?;
     let settings = bindings::with_completions(settings, caller.stopwatch());
+    // A state in memory is created anew for each load. A state on disk is opened only once.
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
     // The replica is started in a task, because this thread may be the completion thread of another replica.
@@ -111,6 +112,7 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
             }
             error => failed(error),
         })?;
+    // A callback may have failed during the load. Its error is stored in place of the state.
     member.read_local(|loaded| loaded.state().map_err(failed))?;
     Ok((member, caller))
 }

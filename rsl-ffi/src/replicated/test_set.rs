@@ -89,6 +89,7 @@ fn or_fail<T>(result: io::Result<T>) -> T {
     result.unwrap_or_else(|error| resume_unwind(Box::new(error.to_string())))
 }
 
+/// Wraps the application's callback that shows a state as text.
 fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> String, Fail> {
     let view = view.ok_or_else(|| Fail::argument("view: is NULL"))?;
     Ok(move |foreign: &Foreign| {
@@ -135,6 +136,7 @@ pub unsafe extern "C" fn rsl_test_set_start(
             let start = TestSet::start_any(members, open, kind, move |settings| bindings::with_log(adjust(settings), log));
             let set = RwLock::new(caller.runtime().block_on(start));
             let set = rsl_test_set { set, slots: (0..members).map(|_| Slot::default()).collect(), caller, released };
+            // Dropping the guard fills the slots for the first time.
             drop(Emptied(&set));
             out.set(Box::into_raw(Box::new(set)));
             Ok(())
@@ -387,6 +389,7 @@ pub unsafe extern "C" fn rsl_test_set_check_history_with(
     })
 }
 
+/// Wraps the application's callback that makes a command from a random number.
 fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Command, Fail> {
     let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
     Ok(move |random| {

@@ -81,6 +81,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
+    /// Checks that a crash directly after `sync` loses nothing.
     pub(super) fn check_sync(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::SyncNotDurable, "a `sync` and a crash", |subject, _| {
             subject.sync()?;
@@ -101,6 +102,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
         let subject = self.subject_at(STRIDE)?;
         let at = STRIDE;
+        // Save the state with the library's data (`whole`) and without it (`state`). Then apply more batches,
+        // so that a load has something to replace.
         let whole = subject.save()?;
         let mut state = Vec::new();
         call(|| subject.core.read(|application| application.write_state(&mut state)))
@@ -124,6 +127,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         if before != after {
             return Err(Flaw::LoadChangesNotes("it removes them, or the snapshot brings others".to_owned()));
         }
+        // Each copy stands for a crash during the load. The notes must be unchanged in all of them.
         let Series(copies) = from.copies;
         for files in &copies {
             files.restore();
@@ -134,6 +138,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             };
             return Err(Flaw::LoadChangesNotes(format!("after a crash in a load, {why}")));
         }
+        // After each of these crashes, a second load must produce the saved state.
         for files in &copies {
             files.restore();
             let load_again = || {

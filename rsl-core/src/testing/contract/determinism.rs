@@ -49,6 +49,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// the shift would move the time backwards.
     pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
         let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
+        // `lead` is the time allowed for the new recording. The alarm is moved into the whole second that
+        // follows it.
         let mut lead = 2 * self.took;
         loop {
             // The times are shifted by whole seconds, because the application may round its deadlines.

@@ -31,6 +31,7 @@ struct Step<'a> {
     checkpoint: &'a [u8],
     decree: Decree,
     digest: Option<u64>,
+    /// The version of the digest algorithm.
     scheme: u32,
     answers: Answers,
     view: Option<&'a str>,
@@ -115,7 +116,8 @@ impl<'a> Step<'a> {
         Err(format!("the view after decree {} shows `{found}` instead of `{recorded}`", self.decree))
     }
 
-    /// The step before the first command, without a way to reach it.
+    /// Describes the state before the first command. The caller adds the log entry or the checkpoint that
+    /// produces this state.
     fn first<A: Replicable>(subject: &Subject<A>) -> Step<'a> {
         Step {
             vote: None,
@@ -154,7 +156,8 @@ pub(in crate::testing) fn record_views<A: Replicable>(
     origin.saved = Some(Saved { bytes: subject.save()?, decree: vote.decree(), time: Time::default() });
     let mut bytes = MAGIC_WITH_VIEWS.to_vec();
     Step { vote: Some(vote), ..Step::first(&subject) }.write(true, &mut bytes);
-    // During an upgrade, the earlier build never loads what the new one has saved.
+    // Record no checkpoints if this build is newer than the set's version. During an upgrade, the earlier
+    // build never loads what the new one has saved.
     let has_checkpoints = subject.core.read(A::own_version) == version;
     finish(bytes, &origin, commands, Some(view), has_checkpoints)
 }
@@ -237,6 +240,7 @@ fn repeat<A: Replicable>(
         }
         Ok(())
     };
+    // A history that begins with a checkpoint cannot be replayed from an empty state.
     if steps.first().is_some_and(|first| first.vote.is_some()) {
         replay(&origin.empty()?, steps)
             .map_err(|why| Flaw::HistoryDiffers(format!("in a replay of the log, {why}")))?;

@@ -25,6 +25,7 @@ impl<A: Replicable> Subject<A> {
 }
 
 impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
+    /// Loads `bytes`, the state after `at` batches, into a new copy of the application.
     fn loaded(&self, bytes: &[u8], at: usize, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
         let subject = self.origin.empty()?;
         self.origin.load(&subject, bytes, at, flaw)?;
@@ -56,6 +57,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
+    /// Checks that a snapshot which is written late neither sees the later batches nor blocks them.
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
         // On a busy computer, the batches may occasionally take longer than `patience`. So report that
         // snapshots block batches only if the batches time out after every snapshot.
@@ -96,6 +98,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         event: &str,
         restore: impl Fn(Subject<A>, usize) -> Result<Subject<A>, Flaw>,
     ) -> Result<(), Flaw> {
+        // Collect the places at which `restore` has dropped or delayed the alarm, and examine them
+        // afterwards.
         let mut postponed = Vec::new();
         self.disturbed(flaw, event, |subject, at| {
             let subject = restore(subject, at)?;
@@ -120,6 +124,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let step = &self.steps[at - 1];
         let restored = subject.core.alarm();
+        // Applies an empty batch that advances the time, and returns the view of the state.
         let view_at = |batch, time| {
             let vote = vote(self.origin.decree(batch), Some(Time(time)), &[]);
             call(|| subject.core.execute(&vote, || ()))?;

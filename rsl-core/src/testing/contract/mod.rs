@@ -66,6 +66,7 @@ fn disturb<A: Replicable, V: PartialEq + Debug>(recording: &Recording<'_, A, V>)
     recording.check_pauses()?;
     recording.check_load()?;
     recording.check_snapshot()?;
+    // Only a state on disk has notes, and a store that can crash.
     if recording.origin.note.is_some() {
         recording.check_restart()?;
         recording.check_load_into_used_store()?;

@@ -53,8 +53,10 @@ impl<V> Step<V> {
 pub(super) struct Recording<'a, A, V> {
     pub(super) origin: &'a Origin<A>,
     commands: &'a [Vec<u8>],
+    /// The test's function that turns a state into a value to compare.
     pub(super) view: &'a dyn Fn(&A) -> V,
     pub(super) steps: Vec<Step<V>>,
+    /// How long the recording took in real time.
     pub(super) took: Duration,
     /// The wall-clock time one second after the recording ended. From then on, even a clock that counts only
     /// whole seconds shows a different time than during the recording.

@@ -54,6 +54,7 @@ pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) saved: Option<Saved>,
 }
 
+/// One copy of the application under test. `core` drives it as a replica would.
 pub(super) struct Subject<A: Replicable> {
     pub(super) core: Standalone<A>,
     pub(super) home: Home,
@@ -139,6 +140,7 @@ impl<A: Replicable> Origin<A> {
         self.check_notes(subject, batches).map_err(|flaw| flaw.at("after a load and its `sync`"))
     }
 
+    /// Checks that a store returns the notes that it should have after this number of batches.
     pub(super) fn check_notes(&self, subject: &Subject<A>, batches: usize) -> Result<(), Flaw> {
         let check = |note| call(|| subject.core.check_notes(note, self.decree(batches)));
         self.note.map_or(Ok(()), check).map_err(Flaw::NotesNotStored)

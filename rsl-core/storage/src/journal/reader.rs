@@ -65,6 +65,7 @@ impl Contents {
     }
 
     fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
+        // Read all files. A used file has a sequence number in its blocks, which is unrelated to its name.
         let mut used = BTreeMap::new();
         let mut unused = Vec::new();
         let entries = disk.list(directory)?;
@@ -82,8 +83,10 @@ impl Contents {
         }
         let newest = used.last_key_value().map_or(0, |(number, _)| *number);
         let mut contents = Contents { newest, was_damaged, ..Contents::default() };
+        // The first file of a process names no predecessor.
         let begins_a_process =
             |file: &UsedFile| !file.notes.iter().any(|note| matches!(note, FileNote::Follows { .. }));
+        // Whether a file with this number is absent from `used`, and would be the last file of its process.
         let ends_a_process = |number: u64| {
             number > newest
                 || (!used.contains_key(&number) && used.get(&(number + 1)).is_some_and(begins_a_process))
@@ -99,6 +102,8 @@ impl Contents {
             process.files.push(path);
         }
         check_chain(&used, newest)?;
+        // Group the files by process, and the entries by key. An empty entry says that the earlier entries
+        // with its key are no longer needed.
         for file in used.into_values() {
             if begins_a_process(&file) {
                 contents.processes.push(std::mem::take(&mut process));
@@ -180,6 +185,7 @@ fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
             let fault = match *note {
                 FileNote::Size(size) if file.size < size => "the file is truncated",
                 FileNote::Continued if *own == newest => "the next file is missing or damaged",
+                // The previous file must be complete, unless it was released for reuse.
                 FileNote::Follows { number, end } if !notes.contains(&FileNote::Released(number)) => {
                     match files.get(&number) {
                         None => "the file before it is missing or damaged",

@@ -1,4 +1,7 @@
 //! Finds the journal of a data directory, and replays the writes that are missing from the directory's logs.
+//!
+//! A *run* is one replica from its start to its stop, and has a `JournalKey`. The directory's *mark*, the
+//! file `journal.dat`, names the journal and the key of the last run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,6 +28,7 @@ const MAX_MARK: usize = 64 * 1024;
 pub struct EarlierRuns {
     directory: PathBuf,
     contents: Contents,
+    /// The runs that the current journal has yet to mark as no longer needed.
     recovered: Vec<JournalKey>,
 }
 
@@ -88,6 +92,7 @@ pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
     let to: Vec<_> = journal.components().collect();
     let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+    // Keep the absolute path if the two directories share nothing but the root.
     let path: PathBuf = if !journal.is_absolute() || from[..common].iter().any(is_name) {
         from[common..].iter().map(|_| Component::ParentDir).chain(to[common..].iter().copied()).collect()
     } else {
@@ -135,6 +140,8 @@ pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> 
     let lacks_files = || {
         let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
         let contents = Contents::read(disk, &journal_at(directory, &mark.journal))?;
+        // This is the right journal, or what a repair has left of it. If it does not know the mark, it has
+        // lost files.
         let is_there = contents.was_damaged || journal_id(contents.newest) == journal_id(mark.since);
         io::Result::Ok(is_there && !contents.knows(&mark))
     };
@@ -248,8 +255,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     let mut rest = entries;
     while let [entry, later @ ..] = rest {
         if log.size()? < entry.offset || (!is_in_log(log, entry)? && has_other_record(log, entry)?) {
-            // The log has lost what the entry follows. Or the directory was used without its journal, and has
-            // another continuation.
+            // Either the log ends before the entry's offset, or a replica has run here without the journal
+            // and has logged other records.
             break;
         }
         log.write_at(entry.offset, &entry.bytes)?;
@@ -265,6 +272,8 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     if skipped.is_empty() {
         return Ok(());
     }
+    // First the progress file records how far the skipped entries reached, then the promise file records the
+    // loss.
     let mut progress = read_progress(disk, directory)?.without_newest();
     for entry in skipped {
         LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {

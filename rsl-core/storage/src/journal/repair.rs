@@ -76,6 +76,7 @@ pub fn give_up_damaged_journal(
     // Ignore an error, because the logs may be unreadable without the writes that were lost with the journal.
     // The replica repairs such logs at startup, or refuses to start if it is the only member.
     let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
+    // Prefer the members in the files to the given ones.
     let members =
         found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
     if members.is_some_and(|set| set.nodes.len() == 1) {

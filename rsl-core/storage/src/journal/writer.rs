@@ -25,12 +25,18 @@ pub type JournaledLogs = BTreeMap<(JournalKey, Decree), Arc<dyn DiskFile>>;
 pub struct Journal {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
+    /// The size at which a file counts as full.
     size: u64,
     file: Arc<dyn DiskFile>,
+    /// The sequence number of the current file, which each of its blocks carries. The upper 32 bits are the
+    /// journal's id. A reused file keeps its name, but gets a new number.
     number: u64,
+    /// The offset of the next block.
     end: u64,
+    /// The entries for the next commit.
     block: JournalBlock,
     logs: JournaledLogs,
+    /// The number in the name of the next file that is created.
     next_name: u64,
     /// The number for the next journal file. A number is never reused, even after a failed `switch`, which
     /// may already have written the number to a file.
@@ -122,6 +128,7 @@ impl Journal {
         if contents.newest == 0 {
             sync_name(&*disk, directory)?;
         }
+        // Each process begins a new file, whose name and number follow all existing ones.
         let name = contents
             .processes
             .iter()

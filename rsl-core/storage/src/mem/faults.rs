@@ -159,15 +159,18 @@ impl MemDisk {
     pub fn lose_power(&self, failure: &mut dyn PowerFailure) {
         self.end_process();
         let state = &mut *self.state();
+        // Undo the renames of directories that do not survive, newest first.
         let moves = std::mem::take(&mut state.moves);
         for (from, to) in moves.iter().skip(failure.kept_names(moves.len())).rev() {
             state.move_directory(to, from);
         }
+        // Apply the surviving changes of file names, in their original order.
         let changes: BTreeMap<_, _> = std::mem::take(&mut state.renames).into_values().flatten().collect();
         for change in changes.values().take(failure.kept_names(changes.len())) {
             change.apply(&mut state.durable_names);
         }
         state.names = state.durable_names.clone();
+        // Decide what each remaining file holds, and free the files that have no name.
         for (path, &id) in &state.names {
             state.files[id].survive(path, failure);
         }

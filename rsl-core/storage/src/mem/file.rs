@@ -40,6 +40,7 @@ impl Change {
         }
     }
 
+    /// How many unsynced bytes this change counts as. A resize counts as one, so it cannot be torn.
     fn weight(&self) -> usize {
         match self {
             Change::Write(_, bytes) => bytes.len(),
@@ -47,6 +48,7 @@ impl Change {
         }
     }
 
+    /// Applies the change. Of a write, only the first `keep` bytes are applied.
     fn apply(&self, content: &mut Vec<u8>, keep: usize) {
         match self {
             Change::Write(offset, bytes) => write(content, *offset, &bytes[..keep]),
@@ -76,6 +78,7 @@ impl Content {
         for change in std::mem::take(&mut self.unsynced) {
             let part = change.weight().min(left);
             left -= part;
+            // Any pages of an overwrite may survive, but only a prefix of an append.
             match &change {
                 Change::Write(offset, bytes) if change.end() <= self.durable.len() as u64 => {
                     failure.overwrite(path, &mut self.durable, to_usize(*offset), bytes, part);
@@ -114,6 +117,7 @@ impl MemFile {
         Ok(state)
     }
 
+    /// Applies a change to the cached bytes. An injected fault may apply only a part, and fail the call.
     fn put(&self, change: Change) -> io::Result<()> {
         let mut state = self.writing()?;
         // A write that a power failure interrupts may still reach the disk in part.

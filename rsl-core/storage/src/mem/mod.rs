@@ -67,6 +67,7 @@ pub struct State {
     capacity: Option<u64>,
 }
 
+/// A change of a file's name. `Set` is a creation, or a rename if it has the old path in `from`.
 #[derive(Clone, Debug)]
 enum NameChange {
     Set { path: PathBuf, id: usize, from: Option<PathBuf> },
@@ -123,6 +124,7 @@ impl State {
         }
     }
 
+    /// Makes a creation, rename or removal visible, and queues it for the next sync of its directory.
     fn rename_to(&mut self, change: NameChange) {
         change.apply(&mut self.names);
         self.rename_count += 1;

@@ -22,6 +22,7 @@ impl Replay<'_> {
         // usable at the next start.
         let mut may_be_sound = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
+            // If the application has refused a newer checkpoint, report that instead of the missing logs.
             self.require_logs_after(decree)
                 .map_err(|error| self.refusal(|_| true, false).unwrap_or(error))?;
             let mut reader = match self.open_checkpoint(decree) {
@@ -183,13 +184,15 @@ impl Replay<'_> {
         for &log in self.listing.logs.iter().rev().filter(|log| **log <= executed.next()) {
             let path = self.path.join(FileName::Log(log).to_string());
             let file = self.disk.open(&path, OpenMode::Read)?;
+            // The configuration number that this log gives to the decree after the checkpoint. Only the
+            // newest log with votes is used.
             let mut number = None;
             let mut found = false;
             LogScanner::new(&*file)?.records_from(0, |_, record| {
                 let Record::Vote(vote) = record else { return };
                 found = true;
                 if vote.is_linked() && !(vote.decree() == executed && vote.reconfiguration().is_some()) {
-                    return; // It is not the vote that was chosen there.
+                    return; // A linked vote may have been replaced, so only the reconfiguration counts.
                 }
                 let own = vote.header().configuration;
                 if vote.decree() == executed {

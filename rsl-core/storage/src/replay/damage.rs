@@ -86,6 +86,7 @@ impl Replay<'_> {
         }
         let name = log.name;
         let path = log.path.to_owned();
+        // Keep this log up to the damage, unless none of it was replayed. All later logs are set aside.
         if offset == 0 || log.repeats || !self.logs_after_gap.is_empty() {
             self.logs_after_gap.push(name);
         } else {

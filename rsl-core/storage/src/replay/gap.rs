@@ -68,8 +68,11 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).decree();
         let decree = found.decree();
+        // An unusable checkpoint, given as (decree, promised ballot), covers the gap if it is ahead of the
+        // state and reaches the decree before `found`.
         let covers =
             |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
+        // If that checkpoint is intact and only the application has refused it, fail and change no file.
         self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
         // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is
         // at least as high as any earlier promise.

@@ -30,10 +30,13 @@ impl Replay<'_> {
         if before > self.executed && !self.unexecuted(before).is_some_and(|last| vote.may_follow(last)) {
             return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
         }
+        // `unpassed` holds the votes before `accepted` that are not yet known to be chosen. Drop those that
+        // this vote replaces, and add the previous vote if this one follows it.
         while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
         if found.decree.follows(previous.decree) && previous.decree > self.executed {
             self.unpassed.push_back(self.accepted.clone());
         }
+        // Execute the votes that this vote reports as chosen.
         let chosen = vote.chosen_before().min(self.limit);
         self.accepted = vote;
         while let Some(next) = self.unpassed.pop_front_if(|next| next.decree() <= chosen) {
@@ -90,10 +93,11 @@ impl Replay<'_> {
             let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
             let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
             let mut scanner = LogScanner::new(&*file).map_err(failed)?;
+            // `None` continues the search. `Some` ends it, with the stale decree or without one.
             let judge = |_, record: &Record| match record {
                 Record::Vote(later) if later.position() == vote.position() => None,
                 Record::Vote(later) if differs(later) => Some(Some(later.decree())),
-                // Nothing replaces what has passed, so the search is about as long as the window.
+                // A chosen vote is never replaced, so stop once `before` is reported as chosen.
                 Record::Vote(later) if later.is_linked() && later.chosen_before() >= before => Some(None),
                 _ => None,
             };

@@ -72,10 +72,12 @@ impl Replay<'_> {
             .checkpoint
             .as_ref()
             .is_some_and(|loaded| !loaded.copied && loaded.version.has_configuration());
+        // The next vote is rightly absent from the logs if it was replaced, or is only a placeholder.
         let is_beyond = is_own && self.ahead && !self.has_replaced && self.accepted.ballot() != Ballot::EMPTY;
         is_beyond || (has_history && !self.has_log_from(Decree::ZERO))
     }
 
+    /// Whether the log that the progress file names, and every later one, is missing or empty.
     pub(super) fn lacks_newest_log(&self) -> bool {
         self.progress.log.is_some_and(|name| !self.has_log_from(name))
     }

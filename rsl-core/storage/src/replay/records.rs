@@ -1,4 +1,8 @@
 //! Reads the logs record by record [STOR-29] [STOR-60].
+//!
+//! Each record passes three steps. `next_record` checks it against its own file, and indexes it. `record`
+//! checks it against the history so far, and skips what the state already contains. `vote` and `decision`
+//! execute the earlier votes that it proves to be chosen.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -59,6 +63,7 @@ impl Replay<'_> {
             0
         };
         let (earlier, selected) = listing.logs.split_at(first);
+        // A copied checkpoint may lack this member's promises, so take them from the skipped logs.
         if self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied) {
             self.read_promises(earlier, false)?;
         }
@@ -73,6 +78,7 @@ impl Replay<'_> {
                 break;
             }
         }
+        // If the replayed logs are empty, the newest promise may be in the log before them.
         if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
             self.read_promises(earlier, true)?;
         }
@@ -94,6 +100,8 @@ impl Replay<'_> {
         self.executed >= self.limit
     }
 
+    /// Replays one log, and lists it as usable, as repeating earlier logs, or as following a gap. `is_last`
+    /// says that all later logs are empty.
     fn read_log(
         &mut self,
         name: Decree,
@@ -118,7 +126,8 @@ impl Replay<'_> {
             highest_ballot: Ballot::EMPTY,
         };
         let end = loop {
-            // All records of this log were durable before a newer log was started.
+            // Only the last log can end in a torn write over zeroes, because a log is durable before the next
+            // one begins.
             scanner = scanner.over_zeroes(self.is_over_zeroes(&current) && is_last);
             let offset = scanner.offset();
             let reached = self.last_vote.max(Some(self.executed));
@@ -163,6 +172,8 @@ impl Replay<'_> {
             Record::Vote(vote) => Some(vote.position()),
             Record::Prepare(_) | Record::Decision(_) => None,
         };
+        // Within a file, a vote repeats the previous decree or has the next one. Only a linked vote may go
+        // back, to replace votes that are not yet chosen.
         let mut replaces = false;
         if let Record::Vote(vote) = &record
             && vote.is_linked()
@@ -195,6 +206,7 @@ impl Replay<'_> {
         Ok(None)
     }
 
+    /// Raises the promise to the record's ballot, checks the record's order, and replays it if it is new.
     fn record(
         &mut self,
         current: &mut CurrentLog<'_>,
@@ -225,6 +237,7 @@ impl Replay<'_> {
         if let Record::Vote(vote) = &record
             && !self.follows(vote)
         {
+            // The vote is out of order: either this log repeats an earlier one, or decrees are missing.
             if is_first_vote && position.decree <= self.executed && self.hidden.is_none() {
                 current.repeats = true;
                 return Ok(());
@@ -256,6 +269,7 @@ impl Replay<'_> {
         {
             self.linked_vote_of_executed(vote, current.name).map_err(fail)?;
         }
+        // Skip what the state already contains.
         if position.decree <= self.executed && !(is_first && self.executed == Decree::ZERO) {
             return Ok(());
         }
@@ -292,8 +306,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether the decree of `vote` may come next in the log. After a torn vote, the next vote must repeat
-    /// the torn vote's decree [STOR-17].
+    /// Whether the decree of `vote` may come next in the log. If so, it becomes `last_vote`. After a torn
+    /// vote, the next vote must repeat the torn vote's decree [STOR-17].
     fn follows(&mut self, vote: &Vote) -> bool {
         let decree = vote.decree();
         let in_order = match self.last_vote {
@@ -312,6 +326,7 @@ impl Replay<'_> {
         false
     }
 
+    /// Replays a Decision record: executes the accepted reconfiguration, and begins its configuration.
     fn decision(&mut self, header: &Header, target: &mut dyn RestoreTarget) -> Result<(), RestoreReason> {
         let decided = self.accepted.decree() == header.decree && self.accepted.ballot() >= header.ballot;
         if !decided || self.accepted.reconfiguration().is_none() {
@@ -383,6 +398,7 @@ impl Replay<'_> {
         accepted.decree() != self.executed && self.execute(&accepted, target)
     }
 
+    /// Executes a chosen vote. Returns whether one of its requests asks for a checkpoint.
     pub(super) fn execute(&mut self, vote: &Vote, target: &mut dyn RestoreTarget) -> bool {
         let decree = vote.decree();
         assert!(decree.follows(self.executed), "decrees are executed in order: {decree}");

@@ -31,6 +31,7 @@ pub(super) struct Remains {
 impl Remains {
     fn note(&mut self, record: &Record) {
         let header = record.header();
+        // A Decision record ends its configuration, and begins the one that the last vote has proposed.
         let configuration = header.configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         if configuration > self.configuration {
             self.configuration = configuration;
@@ -77,6 +78,7 @@ impl Replay<'_> {
             // Each record takes at least one page, so the file offset limits how high the decree can be. An
             // apparent vote above that limit is only data inside a damaged record.
             let is_near = record.header().decree.0 <= reached.0.saturating_add(2 + at / PAGE);
+            // Unreadable pages precede this record, and may have held a newer vote.
             if at != end {
                 remains.newest = None;
             }
@@ -85,6 +87,7 @@ impl Replay<'_> {
                 end = at + record.padded_len();
             }
         })?;
+        // Damage at the end of the file may hide a newer vote too.
         let rest = LogScanner::within(&*file, end, file.size()?).step();
         if !matches!(rest, Ok(Step::End(LogEnd { tail: Tail::Clean | Tail::Zeros, .. }))) {
             remains.newest = None;

@@ -100,8 +100,10 @@ impl Replay<'_> {
         // `known` is the maximum of `reached` and the decrees of the unusable checkpoints.
         let reached = accepted.decree.max(self.executed);
         let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
+        // `prove` raises these two for each record found: the position to fetch again, and the promise.
         let mut last = accepted;
         let mut promised = self.promised;
+        // 1. Use the damaged record's header if such a record could have come next in this log.
         let believed = damaged.filter(|damaged| {
             let own = damaged.header.position();
             let fits = own.decree >= reached && own.decree <= known.next();
@@ -124,6 +126,7 @@ impl Replay<'_> {
         if let Some(damaged) = believed {
             prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
         }
+        // 2. Scan the rest of the file for complete records.
         let mut found = None;
         let mut end = offset + PAGE;
         let mut is_more_damaged = false;
@@ -145,6 +148,7 @@ impl Replay<'_> {
         scanner
             .records_from(offset + PAGE, beyond)
             .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
+        // 3. Without such records, the write was merely torn. With them, fail or note what was lost.
         let Some(found) = found else { return Ok(()) };
         let Some(damaged) = damaged else {
             // Without a header, the damaged record could be anything, even a promise with a higher ballot
@@ -159,6 +163,7 @@ impl Replay<'_> {
             return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(found)));
         }
         if believed.is_none() && last == accepted {
+            // Assume that the damaged record was a vote for the next decree.
             last = Position::new(reached.next(), accepted.ballot);
         }
         self.promised = promised;
@@ -205,6 +210,7 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Remembers a bad vote at the end of an older log, because the next log must repeat its decree.
     fn hide(&mut self, path: &Path, offset: u64, tail: &TailRecord, is_last: bool) {
         if !is_last && tail.id == RecordId::Vote {
             let decree = tail.header.decree;

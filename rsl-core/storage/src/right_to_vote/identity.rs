@@ -42,6 +42,8 @@ impl Directory {
     pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
         assert_eq!(record.broken_invariant(), None, "the identity file keeps its invariants");
         let write = || self.replace(IDENTITY_FILE, &record.encode());
+        // The guard file keeps legacy programs from starting. It is created before a record that needs it,
+        // and removed only after such a record is replaced.
         if LegacyBarrier::in_record(record).is_some() {
             return self.guarded(write);
         }

@@ -99,6 +99,7 @@ fn overwrite(
         opened => opened?,
     };
     let bytes = progress.encode();
+    // The two extra copies of the checksum identify this release; see `last_writer`.
     file.write_at(0, &[&bytes, checksum_in(&bytes), checksum_in(&bytes)].concat()).map(|()| file)
 }
 

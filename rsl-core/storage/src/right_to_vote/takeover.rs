@@ -97,6 +97,7 @@ impl Takeover {
             }
             LastWriter::This | LastWriter::Unknown => {}
         }
+        // A checkpoint that a tool has made counts only if it is intact, and no log continues from it.
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
@@ -110,6 +111,7 @@ impl Takeover {
             opened.and_then(|mut reader| reader.verify_rest()).is_ok()
         };
         found.extend(made.filter(|made| !is_continued(made) && is_whole(made)).map(Takeover::MadeCheckpoint));
+        // A provisional identity file is valid only with the checkpoint whose fingerprint it holds.
         let is_unbound = |record: DirectoryRecord| {
             record.is_provisional
                 && record.checkpoint != checkpoint_fingerprint(disk, dir, listing.checkpoints.last().copied())
@@ -128,6 +130,7 @@ impl Takeover {
         matches!(self, Takeover::Legacy | Takeover::MadeCheckpoint(_))
     }
 
+    /// Removes from the identity file's contents what this change to the directory has made unreliable.
     fn correct(self, record: &mut DirectoryRecord) {
         record.members.clear();
         record.is_provisional |= self == Takeover::Legacy;
@@ -256,6 +259,7 @@ impl Directory {
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }
         }
+        // Mark the checkpoint last, because `find` no longer reports it afterwards.
         if let Some(made) = unmarked_made_checkpoint(disk, dir, &Listing::read(disk, dir)?)? {
             self.replace(&copy_mark(made), &[])?;
         }

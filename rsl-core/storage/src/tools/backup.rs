@@ -11,7 +11,8 @@ use crate::rewrite::publish;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, made_header};
 
-/// An unchecked backup has this in place of the member that saved it, so that every release can restore it.
+/// The member id in the header of a backup from `rsl backup --unchecked`. The mark uses an existing field, so
+/// that every release can restore the file.
 const UNCHECKED_MARK: &str = "RSLunchecked";
 
 /// Whether `rsl backup --unchecked` has written the file with this header [XFER-57].

@@ -78,6 +78,7 @@ impl LogsAfter {
         let limit = self.last_needed(until)?;
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
         let mut time = self.time.unwrap_or(0);
+        // Set from the first batch on that a cut by time excludes.
         let mut is_too_late = false;
         let mut last_count = 0;
         let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
@@ -107,6 +108,7 @@ impl LogsAfter {
             }
             keep(vote.decree(), requests);
         });
+        // Check that the logs have reached the requested cut.
         match until {
             Until::Position(_) if end.last < limit => Err(self.too_short(&end)),
             Until::Position(at) if at.index > last_count => {

@@ -27,10 +27,12 @@ fn proposed_next(backup: &CheckpointHeader) -> Option<&Vote> {
     Some(&backup.next_vote).filter(|next| next.ballot() != Ballot::EMPTY && !may_be_made(backup))
 }
 
+/// Compares the backup with the chosen votes up to its decree, from the last log that begins before it.
 fn up_to_backup(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -> Option<String> {
     let decree = backup.executed;
     let after = Decree(names.iter().rfind(|name| **name < decree)?.0.saturating_sub(1));
     let mut time = 0;
+    // The ballots of the last two votes.
     let mut ballots = [Ballot::EMPTY; 2];
     let end = read_chosen(&logs.disk, &logs.dir, after, decree, &mut |vote| {
         time = (logs.timekeeping.after)(time, vote);
@@ -52,6 +54,7 @@ fn up_to_backup(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -
     proposed_next(backup).filter(is_overtaken).map(|next| other_primary(next, ballots[1]))
 }
 
+/// Compares the backup's header with the first two chosen votes after its decree.
 fn after_backup(backup: &CheckpointHeader, logs: &LogsAfter) -> Option<String> {
     let mut votes = Vec::new();
     let limit = backup.executed.next().next();

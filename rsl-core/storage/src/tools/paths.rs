@@ -53,8 +53,10 @@ pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let is_reserved = name == VOUCH_FILE
         || name.eq_ignore_ascii_case(TEMP_DIRECTORY)
         || name.rsplit_once('.').is_some_and(|(_, ending)| ENDINGS.contains(&ending));
+    // A file exists there, and is not an earlier backup.
     let is_taken =
         || disk.open(path, crate::OpenMode::Read).is_ok() && CheckpointReader::open(disk, path).is_err();
+    // The store of the member directory `X` is `X.store`.
     let is_store = |above: &Path| {
         above.extension().is_some_and(|ending| ending == "store")
             && has_replica(disk, &above.with_extension(""))

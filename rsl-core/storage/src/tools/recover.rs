@@ -93,6 +93,7 @@ impl NewSet<'_> {
             .collect::<io::Result<Vec<_>>>()?;
         let set = SetId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
         let parent = read_lineage(&**disk, from.path()).ok().flatten();
+        // The new set shares the old set's history, and its skipped commands, up to this decree.
         let fork = from.start().accepted.decree();
         let lineage = parent.map_or(Lineage { set, forks: Vec::new() }, |parent| parent.fork(set, fork));
         let repairs = read_repairs(&**disk, from.path())?.before(CommandPosition::after(fork));

@@ -118,12 +118,13 @@ pub fn restore_with_token(
     if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
         return Err(BackupError::NotEmpty(own.to_owned()));
     }
+    // Check that the members can be used, before any file is written.
     changed_header(state.header(), None, members.clone())?;
-    // It comes first, so that the state is never there without it.
+    // Write the set's identity first, so that a crash never leaves the state without it.
     write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
     let target = own.join(name);
-    // A member without a log does not vote while a change of members is undecided, and no member of this set
-    // has a log [HARD-395].
+    // Drop a pending change of the members. A member without a log does not vote while such a change is
+    // undecided, and no member of this set has a log [HARD-395].
     rewrite(disk, backup, &target, None, members, PendingChange::Drop).map_err(|error| match error {
         RewriteError::Io(error) => failed(&target)(error),
         error => error.into(),

@@ -99,6 +99,7 @@ impl RestorePoint {
         if let Some(why) = contradiction(&header, &logs, &names) {
             return Err(refused(format!("the logs belong to another history than the backup: {why}")));
         }
+        // This pass only finds the cut and a checksum of the requests. `write_log` reads them again.
         let mut sum = Checksum::new();
         let mut first = None;
         let mut keep = |decree, requests: Vec<Bytes>| {

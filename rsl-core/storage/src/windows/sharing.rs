@@ -68,6 +68,8 @@ pub(crate) fn open_with(options: &OpenOptions, path: &Path) -> io::Result<File> 
     options.open(path).map_err(|error| if is_sharing_violation(&error) { busy(path) } else { error })
 }
 
+/// Runs a rename or removal with brief retries, and finds out whether a failure is due to an open file.
+/// `paths` begins with the file that is replaced or removed, followed by the source of a rename.
 fn change_names(paths: &[&Path], change: impl Fn() -> io::Result<()>) -> io::Result<()> {
     // Windows says "access denied" both for a target that is open and for a missing permission.
     let may_be_in_use =
@@ -81,13 +83,14 @@ fn change_names(paths: &[&Path], change: impl Fn() -> io::Result<()>) -> io::Res
     let was_open = find_open();
     change().map_err(|error| match was_open.or_else(find_open) {
         Some(path) if is_sharing_violation(&error) => busy(path),
-        // An open source denies no access, and the caller itself may have it open.
+        // Only an open target explains "access denied". The source may be open in the caller itself.
         Some(path) if may_be_in_use(&error) && *path == paths[0] => busy(path),
         None if is_sharing_violation(&error) => busy(paths[0]),
         _ => error,
     })
 }
 
+/// Repeats `action` for about a second, while `may_pass` says that its error may be temporary.
 fn repeat_while<T>(
     may_pass: impl Fn(&io::Error) -> bool,
     action: impl Fn() -> io::Result<T>,

@@ -119,6 +119,7 @@ struct EventLoop {
     waker: mio::Waker,
     registry: Registry,
     clients: AtomicUsize,
+    /// The number for the next client.
     next: AtomicUsize,
     /// Whether the thread should end if it has no client.
     dismissed: AtomicBool,
@@ -126,6 +127,7 @@ struct EventLoop {
     unattended: Mutex<Option<Poll>>,
 }
 
+/// What other threads have posted for the loop's clients, each with the client's number.
 #[derive(Default)]
 struct Inbox {
     new: Vec<(usize, Box<dyn Client>)>,
@@ -221,6 +223,7 @@ struct Clients {
     timers: BTreeSet<(Instant, usize)>,
     /// The clients whose `turn` method is due now. A client may be listed more than once.
     due: Vec<usize>,
+    /// The common origin from which wake-up times are rounded.
     started: Option<Instant>,
 }
 
@@ -288,6 +291,8 @@ impl EventLoop {
                     return;
                 }
             }
+            // Pass the socket events and the inbox to their clients, and then give each of those clients one
+            // turn.
             for event in &events {
                 let number = event.token().0 >> CLIENT_BITS;
                 if let Some(hosted) = clients.all.get_mut(&number) {

@@ -42,6 +42,7 @@ pub fn wake_together(body: impl FnOnce()) {
             }
         }
     }
+    // Only the outermost call creates the list, and gets the guard.
     let is_outermost = |later: &RefCell<Option<Vec<_>>>| {
         let mut later = later.borrow_mut();
         later.is_none() && later.replace(Vec::new()).is_none()

@@ -36,7 +36,9 @@ pub struct Workers {
     /// Whether these workers run application callbacks.
     is_for_callbacks: bool,
     state: Mutex<State>,
+    /// Wakes an idle worker.
     work: Condvar,
+    /// Wakes the *keeper*, a thread that fires the timers, and adds workers when work waits for too long.
     keeper: Condvar,
 }
 
@@ -50,8 +52,7 @@ struct State {
     idle: usize,
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
-    /// Whether the keeper thread runs. The keeper fires the timers, and adds threads when work waits for too
-    /// long.
+    /// Whether the keeper thread runs.
     keeps: bool,
     keeper_wakes_at: Option<Instant>,
     /// The number of times that the idle threads were told to end.
@@ -236,6 +237,7 @@ impl Workers {
                 }
             }
             let mut next = state.timers.first_key_value().map(|((at, _), _)| *at);
+            // Add threads if all workers seem blocked, or if they take work but the queue moves too slowly.
             if let Some((since, _)) = state.queue.front() {
                 let waited = now.duration_since(*since);
                 let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= SPAWN_DELAY);
