@@ -48,7 +48,7 @@
 //! | V7-51 | a request gets its time | `Population::admit`: wrong clocks of a minority do not affect that time |
 //! | V7-53 | a service executes a decree | `Audit::executed`: the set has the version that a command needs; `World::note_service_end`: no original member is too old |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
-//! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
+//! | liveness | the faults have ended | `World::poll_liveness`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
 //! | liveness | all are healed | `World::examine`: each member is ready, reads, forwards, and takes over |
 //! | quiet | all are examined | `World::watch_quiet`: digests keep to their share of the time, and an idle set stops writing |

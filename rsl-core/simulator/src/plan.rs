@@ -128,6 +128,7 @@ pub(super) struct Plan {
     /// Requests in 1000 client calls, until the faults end.
     pub(super) writes: u64,
     pub(super) long_requests: bool,
+    /// The usual duration of a sync.
     pub(super) sync: Duration,
     pub(super) durations: Durations,
     /// Turns continue while the log is written, as the contract of effects allows. Otherwise the loop waits
@@ -140,6 +141,7 @@ pub(super) struct Plan {
     pub(super) journal: Option<u64>,
     /// The journal is in persistent memory.
     pub(super) journal_in_memory: bool,
+    /// How long faults are injected.
     pub(super) safety: Duration,
     /// The nodes whose application often fails to load a checkpoint.
     pub(super) frail: Vec<usize>,
@@ -183,6 +185,8 @@ impl Plan {
         Plan::of_profile(seed, profile).with_decay(profile)
     }
 
+    /// Draws a plan. Many features draw from a numbered random stream of their own, so that a change to one
+    /// leaves the other draws of a seed alone.
     fn of_profile(seed: u64, profile: Profile) -> Plan {
         let is_recommended = profile != Profile::Mixed && is_recommended(seed);
         if matches!(profile, Profile::Swarm | Profile::Releases) {
@@ -197,6 +201,7 @@ impl Plan {
         } else if profile == Profile::Belonging {
             return Plan::belonging(seed);
         }
+        // The members and their protocol versions.
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
         let initial = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
@@ -225,6 +230,7 @@ impl Plan {
             Some(_) => (0..members).map(|_| rng.pick(&at_least(lowest))).collect(),
             None => versions(&mut rng, members, lowest),
         };
+        // The length of the run, the settings, the kind of log, and the faults.
         let safety = if profile == Profile::Nightly {
             rng.millis(60_000, 300_000)
         } else {
@@ -378,6 +384,7 @@ impl Mixture {
     /// Consecutive seeds enumerate all mixtures: the splits of three members in all versions, then the splits
     /// of five.
     fn of(seed: u64) -> Mixture {
+        // Six versions, each with 8 splits of three members and 32 of five.
         let index = seed % 240;
         let round = seed / 240;
         let (members, index) = if index < 48 { (3, index) } else { (5, index - 48) };

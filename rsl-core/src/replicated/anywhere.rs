@@ -48,6 +48,7 @@ impl<A: Replicable> Replicated<A> {
         self.forward(Kind::Checked(id), command, timeout).await
     }
 
+    /// Forwards a command to the leader, and repeats it as long as its kind and the timeout allow.
     pub(super) async fn forward(
         &self,
         kind: Kind,
@@ -57,6 +58,7 @@ impl<A: Replicable> Replicated<A> {
         let machine = &self.0.machine;
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
+        // Reserve the command's bytes of `queue_limit` until the call returns.
         let _share = self.share([command])?;
         let request = self.request(kind, command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;

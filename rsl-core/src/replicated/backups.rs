@@ -50,6 +50,7 @@ impl<A: Replicable> Replicated<A> {
         if let Err(error) = std::thread::Builder::new().name("rsl call".to_owned()).spawn(watch) {
             tracing::error!(%error, "no thread to watch the copy of a checkpoint");
         }
+        // Wait for the checkpoint, or for a failure from that thread. The thread may also end without one.
         let mut saved = pin!(self.0.machine.checkpoint_of(decree, term));
         let mut is_watched = true;
         let outcome = poll_fn(|context| {

@@ -83,6 +83,7 @@ impl Budget {
         Ok(size)
     }
 
+    /// The reserved total with `size` more bytes, or `None` if they do not fit. A sole call always fits.
     fn after(&self, taken: u64, size: u64) -> Option<u64> {
         Some(taken + size).filter(|sum| taken == 0 || *sum <= self.limit)
     }

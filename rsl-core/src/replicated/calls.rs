@@ -15,6 +15,7 @@ use crate::replica::timer::Timer;
 /// The shortest time between two searches for calls that have timed out.
 const SWEEP: Duration = Duration::from_millis(10);
 
+/// The deadline of a call. `Over` means that it has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limit {
     None,

@@ -127,6 +127,7 @@ impl<A: Replicable> Replicated<A> {
         let replica = self.0.replica.clone();
         let asked = Instant::now();
         let is_forced = !replica.shared().config.check_changes;
+        // First submit the request. That blocks while the new members are asked for their status.
         let submit = move || loop {
             let (sender, ended) = mpsc::channel(2);
             let given = given.clone();
@@ -159,6 +160,7 @@ impl<A: Replicable> Replicated<A> {
             }
             submitted => submitted.map_err(|why| refused(&why))?,
         };
+        // Then follow its progress. `silent` says since when each member that catches up has not answered.
         let mut silent = BTreeMap::new();
         loop {
             let behind = match news.recv().await {
@@ -196,7 +198,7 @@ impl<A: Replicable> Replicated<A> {
 
 /// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the
 /// change ends, when the set has had no primary for too long, and once per `period` while members are
-/// catching up.
+/// catching up. The callback returns whether it wants further states.
 fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
     let mut last = None::<(WishState, Instant)>;
     move |state| {

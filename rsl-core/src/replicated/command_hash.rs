@@ -85,6 +85,7 @@ impl<'a> CommandHasher<'a> {
         Ok(CommandHash { hash, is_blank, ..CommandHash::default() })
     }
 
+    /// Begins a compound value. `variant` is empty unless the value is a variant of an enum.
     fn parts(self, variant: &str, has_order: bool) -> Result<CompoundHasher<'a>, Error> {
         let print =
             CommandHash { hash: key(variant), is_blank: variant.is_empty(), ..CommandHash::default() };
@@ -94,7 +95,9 @@ impl<'a> CommandHasher<'a> {
 
 /// Hashes a compound value, such as a struct, a list or a map, one element at a time.
 pub(super) struct CompoundHasher<'a> {
+    /// Hashes each element.
     printer: CommandHasher<'a>,
+    /// The combined hash of the elements so far.
     print: CommandHash,
     has_order: bool,
     /// The hash of the map key whose value comes next.

@@ -95,6 +95,7 @@ impl Freshness {
         if known.wanted.is_none_or(|(smallest, at)| age <= smallest || now.duration_since(at) > WANTED_FOR) {
             known.wanted = Some((age, now));
         }
+        // The next read was scheduled with a much longer interval, so read now.
         if known.wanted_interval() * 2 <= before {
             self.schedule(&mut known, now);
         }
@@ -129,6 +130,7 @@ impl Freshness {
         self.read(&reader, interval);
     }
 
+    /// Begins a consistent read, unless a lease makes it needless, or too many are pending.
     fn read(self: &Arc<Self>, reader: &Arc<Reader>, interval: Duration) {
         let (run, begun) = (reader.progress.borrow().run, Instant::now());
         if reader.replica.is_current() {

@@ -170,6 +170,7 @@ impl<A: Application> Replicated<A> {
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
+        // A closure of size zero captures nothing that its objects could share.
         let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
         Replicated::launch(settings, move |memory| {
             let first = create();
@@ -273,6 +274,7 @@ impl<A: Replicable> Replicated<A> {
         let Inner { replica, machine, .. } = &*self.0;
         let command = Request::parse(&request).expect("it was just encoded").command;
         let id = (id, machine.core.fingerprint(command));
+        // A new leader knows the earlier requests only once it has recovered, so the call may have to wait.
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
                 Ok(slot) => slot,
@@ -285,6 +287,7 @@ impl<A: Replicable> Replicated<A> {
                 Submission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
                 Submission::Submitted(call) => {
                     let call = call?;
+                    // The permit is returned when the request is executed or aborted.
                     slot.forget();
                     break call;
                 }
@@ -334,13 +337,16 @@ impl<A: Replicable> Replicated<A> {
         self.read_state(|state| read(&state.application().0)).await
     }
 
+    /// Waits until the state is current, and then for its lock, without blocking the thread for long.
     pub(super) async fn read_state<R>(&self, read: impl FnOnce(&State<A>) -> R) -> Result<R, ReadError> {
         let mut until = None;
         loop {
             let run = self.catch_up(&mut until).await?;
             let Machine { core, turnstile, .. } = &*self.0.machine;
+            // While a woken read holds its ticket, the execution thread leaves the lock to it.
             let mut ticket = None;
             loop {
+                // Try the lock at once, after a short wait, and once more after queuing for a wake-up.
                 let mut queued = None;
                 let short_wait = || core.state_within(turnstile.patience());
                 let last_try = || {

@@ -89,6 +89,7 @@ pub fn check_whole<C: Codec, Value: Serialize>(
         let Some(text) = text.filter(|text| lost.contains(&key(text))) else { continue };
         name.get_or_insert(text);
         if !kept.contains(&key(text)) {
+            // The invalid value, and a dummy key that takes the original value.
             spoiled.extend_from_slice(br#"[[{}],0],"\u0000":"#);
         }
     }

@@ -45,6 +45,7 @@ pub(super) struct Machine<A: Replicable> {
     /// The application and its replication state. The watchers of `progress` are woken when this member
     /// finishes recovery as leader, and when its term ends.
     pub(super) core: Core<Typed<A>>,
+    /// Wakes the async reads that wait for the state's lock.
     pub(super) turnstile: Turnstile,
     pub(super) freshness: Arc<Freshness>,
     /// An orderly stop has begun, so no further request is submitted.

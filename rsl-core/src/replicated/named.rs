@@ -38,6 +38,7 @@ impl Named {
         Ok(named)
     }
 
+    /// The pairs that `Setup::set` takes: all but those in `OWN` and those of `Replicated` itself.
     fn of_setup(&self) -> impl Iterator<Item = &(String, String)> {
         let is_of_replicated =
             |name: &str| Setting::find(name).is_some_and(|setting| setting.group == Group::Replicated);

@@ -130,6 +130,7 @@ impl Drop for Begun {
 }
 
 impl Begun {
+    /// The helper task: collects the waiting reads into groups, and sends one query for each group.
     async fn ask(mut self, replica: Replica, timeout: Duration, runtime: Handle) {
         loop {
             let mut group = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };

@@ -1,5 +1,8 @@
 //! The mistakes of a service, and an operator who follows the manual. The other faults of the plan continue
 //! meanwhile, and the healing waits until the incident is over.
+//!
+//! A run has at most one such mistake, its `Incident`. `attend_incident` takes one step of the matching
+//! procedure at a time, and each procedure returns true when the incident is over.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -159,6 +162,7 @@ impl World<'_> {
             return Ok(());
         }
         let found = process.node.findings(now).differences;
+        // Only a stray command, which has another effect at one member, may cause a difference.
         let is_right = match self.plan.service.incident {
             Some(Incident::Stray { .. }) => found.split("first at position ").skip(1).all(|rest| {
                 let named = rest.split([':', ',', ' ']).next().and_then(|text| text.parse().ok());
@@ -169,6 +173,7 @@ impl World<'_> {
         if is_right { Ok(()) } else { Err(Violation::new("V7-49", format!("node {node} says: {found}"))) }
     }
 
+    /// The process of each founder, or `None` while it is down.
     pub(crate) fn members(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
         self.nodes[..self.plan.initial].iter().map(|node| node.process.as_ref())
     }
@@ -215,6 +220,7 @@ impl World<'_> {
                 node.disk.set_broken(false);
             }
         }
+        // Half of the time is gone, so end all other faults.
         if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 && !self.course.is_calm {
             self.course.is_calm = true;
             self.network.heal();
@@ -259,6 +265,7 @@ impl World<'_> {
         false
     }
 
+    /// Orders a sound member to take another's state, and waits until all work again.
     fn repair_needlessly(&mut self) -> bool {
         if self.course.submitted_at.is_some() {
             return self.are_all_working();
@@ -272,6 +279,7 @@ impl World<'_> {
         false
     }
 
+    /// Submits a request with a time far ahead, and then orders resets until no member's time is ahead.
     fn reset_time(&mut self) -> bool {
         let Some(end) = self.open().pop() else { return false };
         let wall = self.checker.population.clock(end.node, self.now);
@@ -305,6 +313,7 @@ impl World<'_> {
         let has_stopped = |process: &Process| process.state.differs() || process.state.progress.is_refuted();
         let has_strayed =
             |node: usize| all[node].machine.service().is_some_and(|service| service.has_strayed());
+        // Wait for a repair that is under way.
         let repairing =
             (0..all.len()).find(|node| all[*node].node.findings(local(all[*node])).is_under_repair);
         if let Some(node) = repairing {
@@ -322,6 +331,7 @@ impl World<'_> {
             }
             return false;
         }
+        // The incident is over once all have executed the command, have one state, and report no difference.
         let is_past = |process: &&Process| process.state.progress.finished() >= position.decree;
         let is_calm = |process: &&Process| process.node.difference().is_none();
         if self.are_all_working()
@@ -339,6 +349,7 @@ impl World<'_> {
                 return false;
             }
         }
+        // Repair the next member, a stopped one first. Prefer a source with the right state.
         let differing = (0..all.len())
             .filter(|node| !is_calm(&all[*node]))
             .max_by_key(|node| (has_stopped(all[*node]), has_strayed(*node)));
@@ -408,6 +419,8 @@ impl World<'_> {
         self.are_all_working() && self.members().flatten().all(is_past)
     }
 
+    /// Plants a command at which every member but `immune` fails, and runs `rsl skip` at those that have
+    /// failed. Members that do not reach the command in time are stopped, and left out of the agreement.
     fn skip_poison(&mut self, immune: Option<usize>) -> bool {
         let members = 0..self.plan.initial;
         let ended: Vec<(usize, Position)> =
@@ -437,6 +450,7 @@ impl World<'_> {
             .map(|node| read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default())
             .collect();
         let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
+        // The members that were left out may return now.
         if is_agreed {
             self.absent.clear();
             for node in std::mem::take(&mut self.course.left_out) {
@@ -460,6 +474,7 @@ impl World<'_> {
                 self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
             }
         }
+        // Run the tool at each failed member that lacks the present order.
         let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
         for (node, _) in ended {
             let has_order = match &repairs[node].pending {

@@ -14,6 +14,8 @@ use rsl_core_protocol::engine::{BootstrapToken, Command, Event as EngineEvent, R
 use rsl_core_protocol::types::Decree;
 
 impl World<'_> {
+    /// Injects the plan's fault with this index. `target` is a node that has just crashed, if the fault is
+    /// repeated there as a follow-up.
     pub(crate) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
         if self.is_healed() || self.course.is_calm {
             self.skip();
@@ -36,8 +38,7 @@ impl World<'_> {
             // The operator takes each step once, so none follows a crash.
             Fault::Step(_) if target.is_some() => self.skip(),
             Fault::Step(step) => return self.take_step(&step),
-            // Only the one history can tell what a new set must have, and whether a directory has never
-            // voted.
+            // The checks of these faults need a single history, which an operator's mistake may have forked.
             Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. } if self.is_mixed_up() => {
                 self.skip()
             }
@@ -166,6 +167,7 @@ impl World<'_> {
             Fault::Drain { lasts } => self.drain(lasts)?,
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
+                // Spare the small files while `progress.dat` is the only evidence of an earlier loss.
                 let hides_a_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
                 let done = if self.nodes[node].process.is_none() && !hides_a_loss && self.may_lose(node) {
                     self.nodes[node].disk.harm(harm, &mut self.rng)

@@ -25,7 +25,7 @@ pub(crate) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Du
 }
 
 impl World<'_> {
-    /// Kills a replica and takes files away.
+    /// Kills a replica and takes files away. The loss is undone if the checks could not judge it.
     pub(crate) fn lose(&mut self, node: usize, loss: Loss, down: Duration) {
         if !self.may_lose(node) {
             return self.skip();
@@ -39,6 +39,7 @@ impl World<'_> {
         let generation = record_of(&disk).map_or(0, |record| record.generation);
         let newest = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
+        // Whether `progress.dat` must reveal the loss to the next start.
         let shows = if loss == Loss::EndOfLog {
             written.shows_decree() > disk.highest_decree()
         } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
@@ -81,6 +82,7 @@ impl World<'_> {
         self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
     }
 
+    /// Whether the set had a sole founder, and has changed its configuration since.
     fn has_grown(&self) -> bool {
         self.plan.initial == 1 && self.checker.history.configurations().count() > 1
     }
@@ -112,6 +114,7 @@ impl World<'_> {
         self.trace.note(self.now, &[28, node as u64], || format!("node {node} has lost its store"));
     }
 
+    /// Tells all checks that a node has lost data.
     pub(crate) fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].soundness = Soundness::Lost;
         self.nodes[node].has_suffered = true;

@@ -106,6 +106,7 @@ impl Misreport {
         matches!(self.wrong, Wrong::OneTooLow | Wrong::FarTooLow | Wrong::Zero)
     }
 
+    /// Falsifies the value `right`. `far` is what `FarTooHigh` adds.
     fn number(self, right: u64, far: u64) -> u64 {
         match self.wrong {
             Wrong::FarTooHigh => right.saturating_add(far),

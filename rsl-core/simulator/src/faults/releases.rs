@@ -25,6 +25,7 @@ const REPORT_DELAY: u64 = 20;
 pub(crate) struct Release {
     /// The member that the operator has chosen, for as long as the tool runs.
     chosen: Option<usize>,
+    /// The operator runs no further `rsl check` before this time.
     check_ends_at: Instant,
     /// The last decree that was proposed when the last member was rolled back.
     rolled_back_at: Decree,
@@ -48,12 +49,14 @@ fn is_spoiled(process: &Process) -> bool {
 }
 
 impl World<'_> {
+    /// Why a node is not ready, or `None` if it is.
     fn says(&self, node: usize) -> Option<String> {
         let Some(process) = &self.nodes[node].process else { return Some("it is down".to_owned()) };
         process.node.unready(process.clock.shows(self.now))
     }
 
-    /// One step of the operator. Returns whether the incident is over.
+    /// One step of the operator, who may upgrade one more member, or roll back. Returns whether the incident
+    /// is over.
     pub(crate) fn roll_out(&mut self, flaw: Flaw) -> Result<bool, Violation> {
         let has_flaw = |node: &usize| self.nodes[*node].build.flaw.is_some();
         let (bad, sound): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(has_flaw);
@@ -63,6 +66,8 @@ impl World<'_> {
         let is_noticed = advised("start the earlier one");
         let must_choose = advised("rsl choose-state");
         let is_last = sound.iter().filter(|node| **node < self.plan.initial).count() == 1;
+        // The rollout continues only while all upgraded members are ready, and no state has to be chosen.
+        // `Flaw::Applies` gets to one member only.
         let may_continue = bad.iter().all(|node| self.says(*node).is_none())
             && (bad.is_empty() || flaw != Flaw::Applies)
             && !(must_choose || self.release.chosen.is_some());
@@ -70,6 +75,7 @@ impl World<'_> {
         if flaw == Flaw::AppliesAtSeveral {
             self.choose_state(must_choose);
         }
+        // Roll back when the time is up, and else at random: mostly when a member advises it.
         if is_over || self.rng.chance(if is_noticed { 200 } else { 20 }) {
             // The members return one at a time, or all at once.
             let count = if is_over || self.rng.chance(500) { bad.len() } else { 1 };
@@ -160,6 +166,7 @@ impl World<'_> {
         };
         let loaded = process.machine.restored_from.get();
         let end = process.node.status().accepted.decree;
+        // Only an agreed digest of a later decree, which this member's log holds, reveals the mistake.
         let wrong_until =
             if flaw == Flaw::Replays { Decree(past.0.saturating_sub(1)).max(loaded) } else { loaded };
         let is_covered = self
@@ -267,6 +274,7 @@ impl World<'_> {
                 ));
             }
         }
+        // Update `heard_since`. A primary hears itself and its connected peers.
         let links = self.end(node).filter(|_| self.nodes[node].admits_requests()).map(|end| self.links(end));
         let connected =
             links.iter().flatten().filter(|link| link.connected).filter_map(|link| node_of(link.member));
@@ -289,6 +297,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether a founder runs the earlier build with a right state, while the new build may reach a majority.
     fn is_older_and_sound(&self, node: usize) -> bool {
         let is_sound = |process: &Process| !is_spoiled(process) && process.state.progress.has_usable_state();
         let known = &self.nodes[node];

@@ -138,6 +138,7 @@ impl World<'_> {
         let is_ready = self.nodes.iter().filter(|other| other.is_used).all(knows_its_set)
             && members.voters().count() > 2
             && members.contains(node(own).id);
+        // Inject this mistake only while no other directory has a problem.
         let is_alone = !self.plan.exceeds_model
             && (0..self.nodes.len()).all(|other| {
                 !self.nodes[other].is_used || (self.is_sound(other) && !self.was_restored(other))
@@ -217,7 +218,8 @@ impl World<'_> {
         }
     }
 
-    /// "The set waits until an operator restarts that replica", whose files are deleted.
+    /// Restarts the replicas whose files are deleted, once half of the time for progress is gone. The manual
+    /// allows the set to wait for that restart.
     pub(crate) fn restart_without_files(&mut self) {
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
         for node in 0..self.nodes.len() {
@@ -244,6 +246,7 @@ impl World<'_> {
                 format!("node {node} misses files that nobody has deleted"),
             ));
         }
+        // A replica that has missed its files, and no longer does, has replaced them.
         known.slips.deleted =
             known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
         // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the

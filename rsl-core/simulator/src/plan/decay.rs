@@ -23,6 +23,7 @@ impl Plan {
                 faults.push((rng.between(Duration::ZERO, self.safety), fault));
             }
         }
+        // One member hangs in a save, and all members are asked for checkpoints afterwards.
         if rng.chance(80) {
             let node = rng.index(self.size());
             let at = rng.between(Duration::ZERO, self.safety);

@@ -36,6 +36,7 @@ impl Plan {
         // The setting `pipelining` must have no effect while a legacy replica is a member.
         let keeps_legacy = has_legacy && self.faults.iter().all(|(_, fault)| *fault != Fault::Reconfigure);
         self.node = NodePlan {
+            // A plan with a window of votes pipelines from its founding, by the setting, or both.
             pipelining: match self.window {
                 Some(_) => !found_with_pipelining || rng.chance(500),
                 None => keeps_legacy && rng.chance(500),

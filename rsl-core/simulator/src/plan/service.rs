@@ -98,6 +98,7 @@ impl Plan {
         self
     }
 
+    /// Draws the features for a set without legacy members, and the faults of a state on disk.
     pub(super) fn with_service(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 15);
         let delay = self.settings.election_delay;
@@ -131,7 +132,8 @@ impl Plan {
         self
     }
 
-    /// May give a defect to a service that makes no other mistake.
+    /// May give a defect to a service that makes no other mistake. A defect is a bug that comes without a new
+    /// version.
     pub(super) fn with_defect(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 105);
         let service = &mut self.service;
@@ -193,6 +195,7 @@ impl Plan {
         service.stops_for_answers = rng.chance(300);
         let node = rng.index(self.initial);
         let is_timed = service.is_timed || service.stores_state;
+        // First, perhaps an incident that the operator has to repair.
         if self.initial > 1 && !self.models.contains(&true) && !has_release && rng.chance(300) {
             let immune = rng.chance(300).then_some(node);
             let kinds = [
@@ -220,6 +223,7 @@ impl Plan {
         service.stream_memory = Rng::new(self.seed, 75).pick(&[0, 3_000, 1 << 20]);
         // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
+        // Without one, perhaps the rollout of a new build.
         if service.incident.is_none() && !self.models.contains(&true) && (has_release || dice.chance(500)) {
             // A store has no checkpoints to prove, and replays little. `with_defect` spoils its copies.
             let in_memory =
@@ -246,6 +250,7 @@ impl Plan {
             service.has_versions = false;
             service.saves_like_ported = false;
         }
+        // In either case, one member's clock may be wrong at times.
         if self.initial > 1 && keeps_members && rng.chance(500) {
             service.bad_clock = Some(node);
             for _ in 0..4 {

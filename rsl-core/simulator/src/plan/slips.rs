@@ -238,8 +238,7 @@ impl Plan {
         let first_spare = self.size();
         self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
         self.models = vec![false; first_spare + SPARES];
-        // The account knows sets that are founded by lists, and whose members can tell each other what they
-        // know.
+        // The checks of slips assume a set that is founded with a list of members, and runs version 6.
         self.bootstrap = false;
         self.upgrades = false;
         self.lowest = ProtocolVersion::V6;

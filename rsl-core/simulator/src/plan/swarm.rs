@@ -30,6 +30,7 @@ enum Kind {
     Promote,
     /// A node is down until the faults end.
     Death,
+    /// One member is added, removed or replaced. `Replace` draws a whole new list.
     Step,
     Replace,
     Save,

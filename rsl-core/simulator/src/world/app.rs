@@ -20,7 +20,9 @@ pub(crate) const PAD: &[u8; 4] = b"\0PAD";
 pub(crate) struct App {
     pub(crate) count: u64,
     pub(crate) hash: u64,
+    /// The decree of the newest request, whose first bytes are in `last`.
     pub(crate) last_seq: u64,
+    /// How many filler bytes a checkpoint gets.
     pub(crate) pad: u64,
     pub(crate) last: Vec<u8>,
 }

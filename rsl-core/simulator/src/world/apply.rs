@@ -30,6 +30,7 @@ impl World<'_> {
             };
             let mut order = process.state.order.lock();
             let has_work = order.has_work(&process.state);
+            // With `apply_on_loop`, the loop may borrow the step from the execution thread.
             let lent = applies_on_loop.then(|| order.lend(&process.state)).flatten();
             process.is_lent = lent.is_some();
             // The execution thread may wake at any time, even while the loop runs a step. It must then find
@@ -59,6 +60,7 @@ impl World<'_> {
             let executes = matches!(step, Step::Execute { .. });
             process.work = Some(Work::Step(step));
             self.counts.saves_begun += u64::from(saves);
+            // Draw the step's duration. `worked` performs the step when that time has passed.
             let cost = match (saves || executes, slow) {
                 (true, true) => self.rng.millis(20, 1_000),
                 (true, false) if saves => self.rng.millis(0, 100),
@@ -81,7 +83,8 @@ impl World<'_> {
         }
     }
 
-    /// How long the calls of a checkpoint stop execution. A proof needs the digest of the live state [V7-59].
+    /// How long the calls of a checkpoint stop execution. Its trial load is compared with a digest of the
+    /// live state, and stops execution too if the two objects may share data [V7-59].
     fn pause_of_save(&mut self) -> Duration {
         let service = self.plan.service;
         let takes = &self.plan.durations;
@@ -264,6 +267,7 @@ impl World<'_> {
                     );
                 }
                 Call::Notified(notification) => self.notified(end, notification)?,
+                // Only an urgent event wakes the loop.
                 Call::Posted(event, true) => {
                     if let EngineEvent::Saved(outcome) = event {
                         self.saved(end, outcome)?;
@@ -282,6 +286,7 @@ impl World<'_> {
         self.answer_reads(end)
     }
 
+    /// Reports the answered requests of a vote to the checker.
     fn answered(&mut self, end: End, vote: &Vote, cookies: &[Cookie]) -> Check {
         for (Cookie(token), request) in
             cookies.iter().zip(vote.request_slices()).filter(|(cookie, _)| !cookie.is_none())
@@ -327,6 +332,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Verifies a new checkpoint, or checks that an injected fault explains why the save has failed.
     fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
         let node = end.node;
         let known = &self.nodes[end.node];
@@ -368,6 +374,7 @@ impl World<'_> {
         conditions.full_disk > self.now || conditions.broken.is_some()
     }
 
+    /// Reads a new checkpoint, and has the checker compare it with the history.
     pub(crate) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
         self.note_new_checkpoint(end, decree);
         let node = end.node;

@@ -29,6 +29,7 @@ impl World<'_> {
         self.nodes[node].loaded_at.take_if(|at| *at <= self.now).is_none()
     }
 
+    /// Starts a node's replica, unless it has to stay down. Most failures schedule another attempt.
     pub(crate) fn start(&mut self, node: usize) -> Check {
         let is_off = !self.nodes[node].is_used || self.nodes[node].is_stopped || self.absent.contains(&node);
         if is_off || self.network.addresses.is_taken(node) {
@@ -47,12 +48,15 @@ impl World<'_> {
             }
             return Ok(());
         }
+        // The operator may have changed the software while the node was down.
         if self.plan.upgrades && !healed && self.rng.chance(300) {
             self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
         }
         self.swap(node);
         self.upgrade_service(node);
         self.plant_defect(node);
+        // Draw the faults of this start: a power failure, refused checkpoints, a clean-up job, and a store
+        // that fails.
         let is_legacy = self.is_legacy(node);
         let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
         let is_listed = self.is_mixed_up() || self.gets_founding_list(node);
@@ -162,6 +166,8 @@ impl World<'_> {
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
                 known.disk.crash(Crash::Kill, &mut self.rng);
+                // The operator undoes damage, or wipes a directory that has lost data. A checkpoint that the
+                // application has refused needs only another attempt.
                 if known.disk.is_wounded() {
                     if !known.disk.repair() {
                         known.soundness = Soundness::Lost;

@@ -21,8 +21,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The call by which a client submits a payload to a service on the core of `Replicated`.
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
+    /// `write`.
     Plain,
+    /// `write` or `write_once`, at random.
     MaybeOnce,
+    /// A write at any member, with this timeout.
     Anywhere(Duration),
 }
 
@@ -31,7 +34,8 @@ pub(crate) enum Way {
 pub(crate) struct ReadFloor {
     /// The last decree that any replica had executed.
     decree: Decree,
-    /// The state after the last acknowledged request. It takes the place of the decree after a slip.
+    /// The state after the last acknowledged request. It takes the place of the decree once an operator's
+    /// mistake allows forks.
     state: State,
 }
 
@@ -47,6 +51,7 @@ impl World<'_> {
             .collect()
     }
 
+    /// One round of the clients: a read, and perhaps some writes. It schedules the next round.
     pub(crate) fn client(&mut self) -> Check {
         if matches!(
             self.phase,
@@ -86,6 +91,7 @@ impl World<'_> {
             return Ok(());
         }
         let open = self.open();
+        // Writes that are not forwarded go to a primary, and now and then to any node.
         let stray = !self.is_healed() && self.rng.chance(20);
         let target = if stray { self.end(node) } else { (!open.is_empty()).then(|| self.rng.pick(&open)) };
         let Some(end) = target else { return Ok(()) };
@@ -100,7 +106,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A twin and the members of a second set have clients of their own.
+    /// Writes at the machines outside the plan: a second process with a member's id (a *twin*), and a second
+    /// set.
     fn write_at_strangers(&mut self) -> Check {
         for node in self.plan.size()..self.nodes.len() {
             let Some(end) = self.end(node) else { continue };
@@ -140,6 +147,7 @@ impl World<'_> {
 
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;
+        // Long payloads are more frequent while some link passes only small packets.
         let share =
             if self.network.is_narrow(self.now) { 200 } else { 30 * u64::from(self.plan.long_requests) };
         let longest = if self.rng.chance(share) { 20_000 } else { 200 };
@@ -148,6 +156,7 @@ impl World<'_> {
         payload
     }
 
+    /// Wraps a payload as `Replicated` would. A service with callbacks gets it unchanged.
     fn envelope(&mut self, end: End, mut payload: Vec<u8>, way: Way) -> Result<Option<Bytes>, Violation> {
         let process = self.nodes[end.node].process.as_ref();
         let Some((service, process)) =

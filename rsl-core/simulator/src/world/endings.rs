@@ -27,6 +27,7 @@ impl World<'_> {
         let node = end.node;
         self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
         let mut down = self.rng.millis(10, 1_000);
+        // Any reason that no injected fault or order explains is a violation.
         match reason {
             // A known assertion failure of the legacy library, which a HARD clause describes. The process
             // dies and is restarted.
@@ -128,6 +129,7 @@ impl World<'_> {
         let known = &mut self.nodes[node];
         let Some(mut process) = known.process.take() else { return };
         if self.rng.chance(700) {
+            // Run the write or save that is under way, on a disk that fails after a few more changes.
             if process.write.is_some() {
                 known.disk.arm(self.rng.below(6));
                 let _ = process.log.flush();
@@ -153,6 +155,7 @@ impl World<'_> {
         }
         self.network.ended(end);
         self.end_contacts(node);
+        // After a kill, the system closes the connections. A power failure tells the peers nothing.
         if crash == Crash::Kill {
             for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
                 let pause = self.rng.millis(0, 20);

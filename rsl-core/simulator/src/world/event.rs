@@ -1,4 +1,7 @@
 //! The events of the simulated world.
+//!
+//! An `End` is one run of a replica, from its start to its stop. A plain `usize` is a node, unless the
+//! variant says otherwise.
 
 use std::time::Duration;
 
@@ -15,6 +18,7 @@ use rsl_core_protocol::types::Instant;
 pub(crate) enum Event {
     Start(usize),
     Turn(End),
+    /// A log write reaches the disk.
     Flushed(End),
     Deliver(Delivery),
     /// Some bytes of a long packet have moved between a replica and this node.
@@ -34,9 +38,11 @@ pub(crate) enum Event {
     Closed(End, usize),
     /// A replica has read the last bytes of this closed connection.
     ConnectionEnded(End, u64),
+    /// The application answers a question of the engine.
     Answer(End, QuestionId, Answer),
     /// A learn request reaches its server.
     Serve(End, FetchId),
+    /// A part of the answer to a learn request arrives.
     Piece(End, FetchId, Piece),
     TransferFails(End, FetchId),
     /// Injects the fault of the plan with this index. A node given here replaces the fault's own target.
@@ -52,10 +58,11 @@ pub(crate) enum Event {
     Bootstrap,
     /// The change of members with this index takes its next step.
     Change(usize),
-    /// An operator states a wish, or repeats the call with this index.
+    /// An operator requests a change of the members (a *wish*), or repeats the call with this index.
     Wish(rsl_core_protocol::wire::admin::Edit, Option<usize>),
     /// The call with this index takes its next step.
     Call(usize),
+    /// The primary is killed, perhaps between two steps of a wish.
     InterruptWish,
     /// The operator puts an old directory back at this node, or undoes a restore there.
     PutBack(usize),
@@ -69,8 +76,9 @@ pub(crate) enum Event {
     CopyFile(usize),
     /// The operator stops a removed member for good.
     Retire(usize),
-    /// In a run with slips, the account is brought up to date.
+    /// In a run with an operator's mistakes, the record of what each member has lost is updated.
     Review,
+    /// The faults end, and the liveness phase begins.
     Heal,
     /// The liveness phase checks whether its goal is reached.
     PollLiveness,

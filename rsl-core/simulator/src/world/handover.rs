@@ -68,6 +68,7 @@ impl World<'_> {
         let has_open_writes = self.checker.open_requests(end.node).next().is_some();
         let Some(process) = self.process(end) else { return };
         let leader = leader(process, own);
+        // Like `Replicated::leader`, a member names itself only once its application knows that it leads.
         let shown_leader = leader.filter(|leader| *leader != own || process.state.is_primary_as_told());
         match &mut procedure {
             Procedure::Shutdown(shutdown) => match shutdown.step(elapsed, leader, has_open_writes) {

@@ -32,6 +32,7 @@ pub(crate) enum Call {
     /// The node has finished a vote, which left this state.
     Finished(Vote, Option<StateAt>),
     Notified(Notification),
+    /// An event for the engine, and whether it is urgent enough to wake the loop.
     Posted(Event, bool),
     Stop(StopReason),
 }
@@ -46,6 +47,7 @@ pub(crate) struct Machine {
     pub(crate) state: Arc<NodeState>,
     application: Application,
     has_snapshots: bool,
+    /// The application asks for a checkpoint by the result of `execute`, and not by an event.
     saves_like_ported: bool,
     /// A majority with this build can agree on a wrong state, which then gets into its checkpoints.
     may_save_spoiled: bool,
@@ -160,6 +162,8 @@ impl Machine {
         }
     }
 
+    /// Executes a vote, and aborts the requests that a failure leaves unanswered. Returns whether to save a
+    /// checkpoint after this decree.
     fn execute_replicated(&self, service: &Service, vote: &Vote, mut cookies: Vec<Cookie>) -> bool {
         let mut executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
         assert!(!self.is_digesting(), "a digest ends before the next decree begins");

@@ -146,6 +146,7 @@ impl World<'_> {
             return Ok(());
         };
         let packet = encode_packet(&bytes).map_err(|error| Violation::new("WIRE-45", error.to_string()))?;
+        // The packet's checksum stands for its contents in the trace.
         let mut sum = [0; 8];
         sum.copy_from_slice(&packet[12..20]);
         self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(sum)], || {
@@ -226,6 +227,7 @@ impl World<'_> {
         }
     }
 
+    /// Schedules the arrival of packets. While a long one travels, both ends are told that bytes are moving.
     fn carry(&mut self, deliveries: Vec<(Instant, Delivery)>) {
         for (at, delivery) in deliveries {
             if let Some((from, to)) = self.network.ends_of_long(&delivery) {
@@ -244,6 +246,7 @@ impl World<'_> {
         }
     }
 
+    /// Decodes the bytes that arrive, and puts their messages into the receiver's sockets.
     pub(crate) fn deliver(&mut self, delivery: &Delivery) -> Check {
         let nodes = &self.nodes;
         let run_of = |node: usize| {
@@ -279,6 +282,7 @@ impl World<'_> {
             }
             self.note_report(arrival.from, arrival.to, &message);
             let announcement = Announcement::find(&message, &bytes);
+            // An answer with an announcement shows that the peer does not run the legacy library.
             if announcement.is_some()
                 && !delivery.forward
                 && let Some(peer) = self.peer_at(arrival.to, arrival.from.node)

@@ -70,6 +70,7 @@ struct Block {
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) addresses: Addresses,
+    /// The delays, and the rates of faults.
     weather: Weather,
     long_packet_takes: Duration,
     storm_until: Instant,
@@ -255,6 +256,7 @@ impl Network {
         self.transmit(now, rng, connection, forward, bytes)
     }
 
+    /// Applies partitions and random faults to a packet. Returns each copy that arrives, with its time.
     fn transmit(
         &mut self,
         now: Instant,
@@ -378,6 +380,7 @@ impl Network {
         Some(Arrival { from, to, connection, messages: decoder.poll().ok()?.into_iter().collect() })
     }
 
+    /// Closes a connection, and queues the news for both ends. With `late`, bytes in flight still arrive.
     pub(crate) fn close(&mut self, id: u64, late: bool) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let link = (connection.opener, connection.acceptor.node);

@@ -89,6 +89,8 @@ impl World<'_> {
         source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate())
     }
 
+    /// Runs the new set, and checks its state and its identity. In a set of three, a member that gets a
+    /// forged vote must also stop.
     fn check_new_set(&mut self, set: &mut World<'_>, source: &Source) -> Check {
         if !set.run_until_it_serves(source)? {
             return Ok(());
@@ -111,12 +113,14 @@ impl World<'_> {
         {
             set.make_differ(request)?;
         }
+        // Keep one member, to test that the old set never copies from another set.
         let last = set.nodes.pop().and_then(|node| node.process);
         self.other_set = last.filter(|process| identity_of(process).is_some()).map(|process| process.machine);
         self.counts.new_sets += 1;
         Ok(())
     }
 
+    /// Whether damage or lost files give a tool a reason to refuse this node's directory.
     fn may_be_refused(&self, node: usize) -> bool {
         self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
     }

@@ -1,5 +1,8 @@
 //! Simulates an operator who changes the members in a single step. Where the set cannot tell a new directory
 //! from a wiped one, the operator also allows it to vote, as `rsl vouch` does.
+//!
+//! The primary first asks the added members for their status, and reviews the answers. It then sends each new
+//! directory an *introduction*, which lets it vote in the next configuration, and proposes the change.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -45,6 +48,7 @@ pub(crate) struct Change {
     reviewed: Option<(Vec<Probe>, Instant)>,
     /// The introductions have been sent.
     has_introduced: bool,
+    /// The token of the request, once the change is submitted.
     token: Option<u64>,
     /// The primary that proposed the change has executed it.
     is_done: bool,
@@ -95,6 +99,7 @@ impl World<'_> {
         for node in &mut members.nodes {
             node.ip = executed.members.get(node.id).map_or(node.ip, |known| known.ip);
         }
+        // Most changes take several steps instead, which `wishes.rs` simulates.
         if !self.is_legacy(primary.node) && self.rng.chance(600) {
             return self.wish_for(&executed.members, &members);
         }
@@ -227,6 +232,7 @@ impl World<'_> {
     pub(crate) fn continue_change(&mut self, index: usize) -> Check {
         let Change { primary, answers, asked, reviewed, has_introduced, told, .. } = &self.changes[index];
         let primary = *primary;
+        // First step: review the answers.
         let Some((probes, since)) = reviewed.clone() else {
             let answer =
                 |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| *answer);
@@ -237,12 +243,14 @@ impl World<'_> {
             }
             return Ok(());
         };
+        // Last step: review again without the members that have missed their introduction, and propose.
         if *has_introduced {
             let told: Vec<MemberId> = told.iter().copied().map(member).collect();
             let without = self.changes[index].proposal.without_untold(&probes, &told);
             let may_submit = without.is_none_or(|probes| self.review(index, probes));
             return if may_submit { self.submit_change(index) } else { Ok(()) };
         }
+        // Second step: wait until the primary has the introductions, and send them.
         let found = self.process(primary).map_or(Some(Vec::new()), |process| process.node.introductions());
         let Some(introductions) =
             found.or_else(|| (self.now.since(since) >= INTRODUCTION_TIMEOUT).then(Vec::new))
@@ -338,6 +346,7 @@ impl World<'_> {
         }
     }
 
+    /// Runs `rsl vouch` on a node's directory.
     fn give_word(&mut self, node: usize) {
         // On a failing disk the operator tries again later.
         if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {

@@ -46,8 +46,8 @@ fn check_served(node: usize, process: &Process) -> Check {
 }
 
 impl World<'_> {
-    /// Counts down the fuse of a process between two actions. Returns true if the replica dies here, or is
-    /// already gone.
+    /// Counts down to a planned crash (the `fuse`) between two actions. Returns true if the replica dies
+    /// here, or is already gone.
     pub(crate) fn dies(&mut self, end: End) -> bool {
         let Some(process) = self.process(end) else { return true };
         if process.fuse != Some(0) {
@@ -70,6 +70,8 @@ impl World<'_> {
         self.perform(end, actions)
     }
 
+    /// Runs a turn, unless its wake-up has been superseded. Checks the node's actions, performs them, and
+    /// schedules the next turn.
     pub(crate) fn turn(&mut self, end: End) -> Check {
         let now = self.now;
         let node = end.node;
@@ -87,11 +89,13 @@ impl World<'_> {
         let mailbox = std::mem::take(&mut process.mailbox);
         let arrived = process.sockets.len();
         let count = mailbox.len() + arrived;
+        // If fetched records are the only input, note what the node must learn from them.
         let lesson = if arrived == 0 { self.lesson(end, &mailbox) } else { None };
         mailbox.into_iter().try_for_each(|event| self.handle(end, event))?;
         let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
             return Ok(());
         };
+        // The turn consumes its input, so keep what the checks need of it.
         let before = process.node.role();
         let invitations = invitations(&process.sockets);
         let placements = placements(&process.sockets);
@@ -102,6 +106,7 @@ impl World<'_> {
         }
         let after = self.process(end).map_or(before, |process| process.node.role());
         self.check_tables(end)?;
+        // These checks assume that no mistake of an operator has forked the history.
         if !self.is_mixed_up() {
             self.check_leases()?;
             self.check_service(node)?;
@@ -197,6 +202,7 @@ impl World<'_> {
             let Action::Write { batch, .. } = action else { continue };
             let first = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
             for (seq, (record, _)) in (first..).zip(&batch.records) {
+                // Whether the node proposes this vote itself.
                 let own = matches!(record, Record::Vote(vote) if vote.ballot().member == id && (leads || is_sent(vote.position())));
                 if let Record::Vote(vote) = record {
                     self.account_for_vote(node, vote);

@@ -53,6 +53,7 @@ pub(crate) struct Conditions {
     pub(crate) hung_save: Instant,
     pub(crate) refuses_saves: Instant,
     pub(crate) unelectable: Instant,
+    /// The application declines the messages of other members.
     pub(crate) gate_closed: Instant,
     /// The next sync fails, and the replica then stays down for this long.
     pub(crate) broken: Option<Duration>,
@@ -79,9 +80,11 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     /// When the start under way will have loaded its state and replayed its log.
     pub(crate) loaded_at: Option<Instant>,
+    /// Counts the successful starts.
     pub(crate) incarnation: u64,
     pub(crate) conditions: Conditions,
     pub(crate) soundness: Soundness,
+    /// What `progress.dat` must show.
     pub(crate) written: Written,
     /// The name of the newest log file when the last write ended.
     pub(crate) durable_log: Option<rsl_core_protocol::types::Decree>,
@@ -100,8 +103,10 @@ pub(crate) struct Node {
     /// The node is the only founder and has lost its disk, so a start with the founders' list would begin a
     /// new set.
     pub(crate) would_found_alone: bool,
-    /// The incarnation at the node's last swap. The node must run again before the next swap.
+    /// The incarnation at the last swap between the legacy library and this one. The node must run again
+    /// before the next swap.
     pub(crate) swapped_in: u64,
+    /// The operator's mistakes with this directory.
     pub(crate) slips: Slips,
     pub(crate) witnesses: Witnesses,
     pub(crate) seen: Seen,
@@ -148,7 +153,8 @@ pub(crate) struct World<'a> {
     pub(crate) plan: Plan,
     pub(crate) rng: Rng,
     pub(crate) now: Instant,
-    /// Boxed, because the map moves its values at every change.
+    /// The events by time, and then in the order of scheduling. Boxed, because the map moves its values at
+    /// every change.
     events: BTreeMap<(Instant, u64), Box<Event>>,
     serial: u64,
     pub(crate) network: Network,
@@ -174,6 +180,7 @@ pub(crate) struct World<'a> {
     pub(crate) changes: Vec<Change>,
     pub(crate) operators: super::wishes::Operators,
     pub(crate) decay: crate::faults::decay::Decay,
+    /// Counts the requests. The count is also the token of the newest one.
     pub(crate) requests: u64,
     pub(crate) consistent_reads: u64,
     /// The node that reports a wrong value, and which value that is.
@@ -183,8 +190,10 @@ pub(crate) struct World<'a> {
     /// How often a member became primary before the healing. Later promotions do not count, because the
     /// examination asks for them.
     pub(crate) elected: u64,
+    /// How far the operator has got with repairing a mistake of the service.
     pub(crate) course: Course,
     pub(crate) release: Release,
+    /// What the operator's mistakes have cost each directory, and who could know that.
     pub(crate) account: Account,
     /// The clients write nothing before this time, unless the faults have ended.
     pub(crate) quiet_until: Instant,
@@ -355,6 +364,7 @@ impl<'a> World<'a> {
         };
         self.now = at;
         self.happen(*event)?;
+        // Tell the replicas about the connections that the event has closed.
         while let Some((at, end, connection)) = self.network.take_closed() {
             self.at(at, Event::ConnectionEnded(end, connection));
         }
@@ -377,6 +387,7 @@ impl<'a> World<'a> {
         self.at(self.now + time, event);
     }
 
+    /// Whether the faults have ended.
     pub(crate) fn is_healed(&self) -> bool {
         self.phase != Phase::Safety
     }

@@ -89,6 +89,7 @@ pub(crate) struct Start<'a> {
     /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows
     /// entries that this directory lacks.
     pub(crate) is_twin: bool,
+    /// Damage or a full disk may have cost the checkpoints that an earlier build can load.
     pub(crate) has_lost_way_back: bool,
     pub(crate) soundness: Soundness,
     pub(crate) now: Instant,
@@ -102,6 +103,7 @@ impl Start<'_> {
         let was_alone =
             checker.history.configurations().any(|(_, _, members)| nodes_of(members) == [self.node]);
         let repairs_holes = self.plan.repairs && !was_alone;
+        // A failed start is a violation, unless an injected fault or an operator's mistake explains it.
         let failed = |error: &dyn std::fmt::Display| {
             if self.faulty || self.disk.is_off() || self.store.has_died() {
                 return NoStart::Disk;
@@ -134,7 +136,7 @@ impl Start<'_> {
             Err(StartError::Application(why)) if self.build.may_end_with(&why) => {
                 return Err(NoStart::Service(why));
             }
-            // After the rise, a member deletes the last checkpoint that the earlier build could load.
+            // Once the set's version has risen, a member deletes the last checkpoint of the earlier build.
             Err(error)
                 if self.build.version < checker.population.set_version()
                     && error.to_string().contains("a newer build, of version") =>
@@ -179,6 +181,7 @@ impl Start<'_> {
         let settings =
             other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
         let mut engine = Parameters::from(settings);
+        // `Some` if this start uses shipped defaults, which then decide the switches below.
         let is_new = other.map(|other| other == Defaults::New);
         engine.member = self.member.id;
         engine.version = self.version;
@@ -255,6 +258,7 @@ impl Start<'_> {
         }
         machine.refused_loads.set(0);
         machine.start_digest.set(None);
+        // Check the calls that the application got during the start, and keep its events for the first turn.
         let mut mailbox = Vec::new();
         for call in machine.take_calls() {
             checker.called(self.node, &call)?;
@@ -374,6 +378,7 @@ impl Start<'_> {
         self.disk.has_been_harmed() && recovered.relearn.and_then(Promise::lost_in).is_some()
     }
 
+    /// Checks that a start reports no loss without a cause, and has recovered all that was durable.
     fn check(
         &self,
         started: &Started<SimJournal>,

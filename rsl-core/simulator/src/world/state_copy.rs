@@ -53,6 +53,8 @@ enum Fault {
 }
 
 impl World<'_> {
+    /// Advances a copy by one poll. The copy receives a state, waits until the log has caught up with it,
+    /// lets the time of a load pass, and then loads it.
     pub(crate) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
         if copy.received.is_none() {
             self.poll_attempts(end, &mut copy);
@@ -81,6 +83,7 @@ impl World<'_> {
                 if let Some(attempts) = &mut copy.attempts {
                     attempts.give_up();
                 }
+                // Keep the bytes for a later poll while the log lags, and once more for the time of the load.
                 if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
                     copy.received = Some(bytes);
                     return false;
@@ -158,6 +161,7 @@ impl World<'_> {
         if server.is_none() && self.other_set.is_some() {
             return self.state_of(None, end, watch);
         }
+        // The source is down or has restarted, so the connection closes without an answer.
         if server.is_none() || *server != self.end(source) {
             return Some(Vec::new());
         }
@@ -166,6 +170,7 @@ impl World<'_> {
         if hangs {
             return None;
         }
+        // A refusal arrives at once, and a state takes some time.
         let Some((_, left)) = sending else {
             let bytes = self.state_of(Some(source), end, watch)?;
             match split_answer(bytes.clone()) {
@@ -215,6 +220,7 @@ impl World<'_> {
     }
 }
 
+/// Splits what a source has sent into its answer and the state that follows.
 pub(crate) fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
     let rest =
         bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok().filter(|size| *size <= bytes.len())?);

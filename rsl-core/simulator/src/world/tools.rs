@@ -206,6 +206,7 @@ impl Workstation {
             .map_err(refused)
         };
         self.disk.create_dir(&path.with_file_name("")).map_err(violated)?;
+        // An undisturbed run shows what a complete backup looks like.
         attempt(self, sent)?;
         let whole = self.files.get(path);
         self.files.put(path, EARLIER_BACKUP);

@@ -168,6 +168,7 @@ impl World<'_> {
         // With a state on disk, a learner also tries a log that begins among its undecided votes. That log
         // fits only if those were chosen.
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
+        // A source that lies, may have forked, or is damaged proves nothing.
         let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
         // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache
         // has that vote too.
@@ -251,12 +252,14 @@ impl World<'_> {
         self.rot_before_transfer(server, &request);
         let Some(serving) = self.process(server) else { return Ok(()) };
         let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
+        // A resumed transfer begins with `RSLRESUM`, and not with the first byte of the file.
         if let Message::FetchCheckpoint(header) = &request
             && !bytes.is_empty()
             && !bytes.starts_with(b"RSLRESUM")
         {
             self.note_sent_checkpoint(server, header.decree);
         }
+        // Draw the faults: the stream may end early, or stall at one piece.
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         if let (Message::FetchCheckpoint(header), Some(serving)) = (&request, self.process(server))
@@ -324,6 +327,7 @@ impl World<'_> {
         true
     }
 
+    /// Receives a piece. Votes go to the engine as they arrive, and a checkpoint is stored at its end.
     pub(crate) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };

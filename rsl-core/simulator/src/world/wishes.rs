@@ -39,6 +39,7 @@ struct Call {
     is_repeated: bool,
     /// The newest configuration that was decided when the first attempt began.
     newest: u32,
+    /// Names the members to ask for their status, and judges their answers.
     questions: Change,
     /// Each answer, with the machine that has given it and whether the question went to an old address.
     answers: Vec<(usize, bool, (StatusResponse, Option<Announcement>))>,
@@ -224,6 +225,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Reviews the answers of the added and moved members, and hands the wish to the node if they pass.
     fn submit_wish(&mut self, index: usize) -> Check {
         let Call { at, edit, is_repeated, questions, answers, .. } = &self.operators.calls[index];
         let answer = |node: &Node, is_old: bool| {
@@ -237,6 +239,7 @@ impl World<'_> {
         let machine_of = |old: &Node| Some((old.id, answer(questions.members.get(old.id)?, false)?.0));
         let moved_voters: Vec<_> =
             questions.left_behind().filter(|old| old.is_voting()).filter_map(machine_of).collect();
+        // The review must refuse to move a voter to a machine that has its id, but an empty directory.
         let impostor = moved_voters
             .into_iter()
             .find(|(id, machine)| *id != member(*machine) && self.is_empty_twin(*machine));
@@ -291,6 +294,8 @@ impl World<'_> {
         let has_it = |(number, members): &(u32, &MemberSet)| {
             holds(members.wish(*number).as_ref().unwrap_or(members), edit)
         };
+        // A call also succeeds by cancelling a change, so that the next configuration returns to the earlier
+        // members. An edit that already holds for the earlier voters may do that too.
         let is_cancelled = |(number, members): &(u32, &MemberSet)| {
             let Some(before) = members.before_wish(*number) else { return false };
             let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };

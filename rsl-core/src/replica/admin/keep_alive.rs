@@ -28,6 +28,7 @@ const LINGER: Duration = Duration::from_secs(30);
 
 /// One transfer of a state, with the bytes that can still be resent.
 struct Stream {
+    /// The interval between keep-alives.
     pause: Duration,
     tail: Mutex<Tail>,
     senders: Mutex<Senders>,
@@ -48,6 +49,7 @@ struct Tail {
     coming: Option<Receiver<Bytes>>,
     /// The most recently sent chunks of the state, each with its offset.
     parts: VecDeque<(u64, Bytes)>,
+    /// The offset after the last chunk.
     end: u64,
 }
 
@@ -56,6 +58,7 @@ impl Stream {
     fn at(&self, offset: u64) -> io::Result<Option<Bytes>> {
         let gone = || io::Error::other("the transfer cannot continue there");
         let mut tail = self.tail.lock();
+        // All chunks are sent, so wait for the next one. A keep-alive counts as a part of the stream.
         if offset == tail.end {
             let part = match tail.coming.as_ref().ok_or_else(gone)?.recv_timeout(self.pause) {
                 Ok(part) => part,
@@ -75,6 +78,7 @@ impl Stream {
         Ok(Some(part.slice(usize::try_from(offset - start).map_err(io::Error::other)?..)))
     }
 
+    /// Sends the stream from `offset` to its end on one connection.
     fn send(&self, mut offset: u64, into: &mut dyn Write) -> io::Result<()> {
         self.senders.lock().count += 1;
         let mut send = || {

@@ -33,7 +33,7 @@ const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the
 /// `rsl` tool what blocks the change, and the tool retries.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a member waits for a word of the primary before it passes on its own move.
+/// How long a moved member waits to hear from a primary, before it asks another member to request the move.
 const OWN_MOVE_DELAY: Duration = Duration::from_secs(1);
 /// The longest wait for a majority that a caller can ask of a primary, and how often the primary checks
 /// meanwhile that it still has its role.
@@ -110,6 +110,7 @@ impl Administration {
     ) -> io::Result<()> {
         let shared = self.replica.run();
         let _span = shared.span.enter();
+        // Queries and the requests of other members need no operator's permission.
         match request {
             Request::Describe => {
                 return send(
@@ -194,6 +195,7 @@ impl Administration {
         send(&answer, into)
     }
 
+    /// Sends the application's whole state. A receiver with a `name` can resume a broken transfer.
     fn send_state(
         &self,
         request: &Request,
@@ -317,6 +319,7 @@ impl Administration {
         let begun = Instant::now();
         let until = begun + self.wish_timeout();
         let mut obstacle = Obstacle::Changing;
+        // A member that has moved hears no primary, so it tries once through another member (`own_move.rs`).
         let mut may_move_itself =
             matches!(edit, Edit::Move(_) | Edit::Set(_)) && named_by(edit).contains(&self.replica.node().id);
         while let Some(state) =

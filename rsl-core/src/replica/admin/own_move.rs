@@ -55,6 +55,7 @@ impl Administration {
     /// Answers a [`Request::OwnMove`]. The reply `NoPrimary` makes the sender try the next member.
     pub(super) fn answer_move(&self, request: &Request, moved: &Node, sender: &Requester) -> Answer {
         let declined = Answer::Waits(Obstacle::NoPrimary);
+        // Step 2: the request has come back to the moved member for confirmation.
         if moved.id == self.replica.node().id {
             let is_meant = |ordered: &Node| !is_move(ordered, moved) && ordered.host() == moved.host();
             return if self.ordered_move.lock().as_ref().is_some_and(is_meant) {

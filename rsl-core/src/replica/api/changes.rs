@@ -84,6 +84,7 @@ impl Replica {
         self.propose_after(present, members.clone(), cookie, check).map(|()| (number, members))
     }
 
+    /// Checks and proposes a change from the configuration `present`, which is its number and members.
     fn propose_after(
         &self,
         present: (u32, Arc<MemberSet>),
@@ -109,6 +110,7 @@ impl Replica {
             let probes = self.probe(&change, &shared);
             change.review(&shared, probes.clone(), introduce)?;
             Replica::check_old_addresses(&change, &shared, &probes)?;
+            // Review again if a new member has missed its permission to vote, because it then does not count.
             let told = self.deliver_introductions(&change, &shared);
             change
                 .without_untold(&probes, &told)

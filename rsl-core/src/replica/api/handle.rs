@@ -153,6 +153,7 @@ impl Replica {
         };
         let late = end.clone();
         let until = deadline(timeout);
+        // Dropping a timer cancels it, so `answer` keeps it alive. It starts only if the read is accepted.
         let timer = Arc::new(OnceLock::new());
         let kept = Arc::clone(&timer);
         let answer = move |result| {

@@ -117,6 +117,7 @@ impl Host for CallbackHost {
             Notification::Abort(cookie, why) => machine.abort_request(why, cookie),
             Notification::AbortChange(cookie, why) => machine.abort_change_configuration(why, cookie),
             Notification::Status(is_primary) => {
+                // With `legacy_main_thread`, the loop pauses while this flag is set.
                 shared.is_promoting.store(is_primary, Ordering::Relaxed);
                 machine.notify_status(is_primary);
                 if shared.is_promoting.swap(false, Ordering::Relaxed) {

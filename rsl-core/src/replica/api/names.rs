@@ -34,6 +34,7 @@ thread_local! {
 /// A host name look-up that has started, and whose result has not been collected yet.
 #[derive(Debug)]
 struct Running {
+    /// Receives the result, and the time at which the look-up ended.
     result: Receiver<(Found, Instant)>,
     asked_at: Instant,
 }
@@ -112,6 +113,8 @@ impl LookUps {
         self.last.clone()
     }
 
+    /// Collects the result of an earlier look-up of `host`. Starts a new one if there is none, or it is
+    /// stale.
     fn find(&mut self, host: &str) -> Found {
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
@@ -141,6 +144,7 @@ impl LookUps {
         Some(running.result.recv_timeout(Duration::ZERO))
     }
 
+    /// Starts a look-up, and waits briefly for its result. The outer error means that there is no thread.
     fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
         let (sender, receiver) = mpsc::channel();
         let name = host.to_owned();

@@ -19,6 +19,7 @@ impl Replica {
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
         let shared = self.run();
         let _span = shared.span.enter();
+        // Remove the IPv4 stand-ins for IPv6 addresses, which are valid only in this process.
         let portable = |nodes| without_stand_ins(MemberSet { nodes, ..MemberSet::default() }).nodes;
         match &mut wish.edit {
             Edit::Add(node) | Edit::Move(node) => *node = portable(vec![node.clone()]).remove(0),

@@ -46,6 +46,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
         while executor.wants_state() {
             match copying.poll(|| sources(shared, executor, &mut limit)) {
                 Some((_, Ok((mut copy, position)))) => {
+                    // The copy may be ahead of the local log, and then waits for it.
                     let arrived = shared.clock.now();
                     while executor.wants_state() {
                         match position.next_step(shared, shared.clock.now().since(arrived)) {
@@ -86,6 +87,8 @@ impl Read for Resuming<'_> {
                     ErrorKind::TimedOut | ErrorKind::WouldBlock | ErrorKind::Interrupted
                 ),
             };
+            // Resume only if this connection has delivered something, and the transfer has run long enough
+            // for the sender to keep it.
             if !has_ended || self.received == self.opened_at || self.begun.elapsed() < RECONNECT_TIMEOUT {
                 return read.inspect(|count| self.received += *count as u64);
             }

@@ -150,6 +150,7 @@ impl Transfers {
         }
     }
 
+    /// Runs `body` on a thread of the library. A panic there stops the replica.
     pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let span = self.shared.span.clone();

@@ -162,12 +162,15 @@ impl Log {
             }
             return false;
         }
+        // The caller writes if the disk is fast or no second thread is free, but never ahead of another
+        // batch.
         let is_worth_it = may_wait && state.slow.count_ones() < SLOW_WRITES;
         let here = (is_worth_it || state.is_alone) && state.writing.is_none() && is_first;
         if here {
             self.begin(&mut state, self.shared.clock.now());
             state.turns_wait = true;
         }
+        // Wake the second thread, to do the write or to watch its duration.
         if !here || !state.watched {
             state.watched = true;
             self.duty.notify_all();
@@ -312,6 +315,8 @@ impl Log {
         }
         state.end(self.shared.clock.now());
         self.shared.progress.set_writing(None);
+        // If the loop waits for this write, `write_here` returns the result. Otherwise the mailbox carries
+        // it.
         if std::mem::take(&mut state.turns_wait) {
             state.result = Some((thread::current().id(), result));
             return;

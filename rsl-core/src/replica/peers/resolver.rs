@@ -34,6 +34,7 @@ pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node,
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     state: Mutex<State>,
+    /// The results that survive a restart in place.
     kept: Addresses,
     pub(crate) changed: Signal,
     /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of
@@ -278,6 +279,7 @@ impl Resolver {
         node: &Node,
         cause: Cause,
     ) -> Option<(Node, Found)> {
+        // Ask the application. If it uses the built-in look-up, `looked_up` gets all addresses of the name.
         LookUps::take_last();
         let resolved = ask(machine, node)?;
         let looked_up = LookUps::take_last();
@@ -305,6 +307,8 @@ impl Resolver {
             // service instead, only one address is known.
             found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
         }
+        // Look up the name separately if a peer with a configured address has failed, or any peer was seen
+        // elsewhere.
         let needs_name = match cause {
             Cause::Configured => false,
             Cause::Closed | Cause::Unreachable => is_known && !is_by_name,
@@ -319,6 +323,7 @@ impl Resolver {
             found.named = looked_up.unwrap_or_else(|| addresses(node));
             found.named.extend(by_name.or(is_by_name.then_some(resolved.ip)));
         }
+        // Try another address only after a fresh look-up of the name. `Configured` keeps the one in use.
         let cause = if is_known && is_by_name || asks_name { cause } else { Cause::Configured };
         let ip = choose(&all_of(node.ip, &found.named), found.ip, cause);
         if std::mem::replace(&mut found.ip, ip) != ip {

@@ -74,6 +74,7 @@ struct Queue {
     deadlines: BTreeMap<(Instant, u64), Decree>,
     /// The size of all reads in the queue.
     bytes: u64,
+    /// The last read number that was assigned.
     next: u64,
     /// When a waiting reader thread next wakes to check for expired reads.
     wakes_at: Option<Instant>,
@@ -127,6 +128,7 @@ pub(crate) struct FastReads {
     /// The smallest decree that a read waits for; `u64::MAX` means none. The execution thread checks it
     /// without taking the lock.
     smallest: AtomicU64,
+    /// How many decrees a fast read may be ahead of the execution, and still wait.
     threshold: u64,
     /// The upper limit for `Queue::bytes`. As an exception, an empty queue accepts one read of up to
     /// `max_len` bytes.
@@ -325,6 +327,7 @@ impl FastReads {
 
     /// Wakes the reader threads, because the role has changed or a checkpoint save has started or finished.
     pub(crate) fn wake(&self) {
+        // Take the lock, so that no reader is between its check and its wait.
         drop(self.queue.lock());
         self.changed.notify_all();
     }
@@ -424,6 +427,7 @@ impl FastReads {
             if queue.closed {
                 return Next::End;
             }
+            // While a secondary saves a checkpoint, its waiting fast reads are aborted as stale [PROTO-180].
             let given_up = self.progress.is_saving() && !self.progress.is_leading();
             let first = if given_up { queue.waiting.pop_first() } else { None };
             if let Some(read) = first.map(|first| queue.stop_waiting(first)).or_else(|| queue.take_late()) {

@@ -164,6 +164,8 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
         Some((journal, key)) => Box::new(JournalDevice { journal, key }),
         None => Box::new(FileDevice),
     };
+    // A shared journal needs shared threads, and polling needs dedicated ones. With `None`, the runtime
+    // decides.
     let shares_threads = if device.has_writer() {
         Some(true)
     } else if config.polling.is_some() {

@@ -77,6 +77,8 @@ pub(crate) fn spawn(
 ) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
     let runtime = &shared.runtime.0;
+    // `native` creates the library's own threads. Callbacks use the service's spawner if it has `given` one.
+    // Otherwise they get dedicated threads only if the loop does.
     let is_hosted = matches!(home, Home::Shared(_));
     let native: Arc<dyn ThreadSpawner> =
         if is_hosted { Arc::new(Arc::clone(&runtime.transfers)) } else { Arc::clone(&runtime.threads) as _ };
@@ -101,6 +103,7 @@ pub(crate) fn spawn(
         Home::Shared(place) => (None, Some(place)),
     };
     let threads = LoopThreads::new(driver, log, servers, own);
+    // Start the resolver, the callback thread, the execution thread, the readers, and last the loop.
     let started = (|| {
         let for_machine = Arc::clone(machine);
         let for_shared = Arc::clone(shared);

@@ -31,6 +31,7 @@ pub(super) enum Form {
     Binary,
 }
 
+/// What one pass over a state finds: its digest, the format that it needs, and its nesting depth.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Survey {
     pub(super) hash: u64,
@@ -51,6 +52,7 @@ impl Survey {
     }
 }
 
+/// The context that all values of one pass share.
 struct Pass {
     /// The stack address at which hashing began. A value between this address and the current stack frame is
     /// a temporary.
@@ -99,6 +101,7 @@ fn strip_any<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
     types.iter().find_map(|known| name.strip_prefix(known))
 }
 
+/// The name of a generic type up to its `<`, such as `alloc::vec::Vec<`.
 fn generic<T>() -> &'static str {
     type_name::<T>().split_inclusive('<').next().unwrap_or_default()
 }
@@ -260,6 +263,7 @@ impl<'a> Hasher<'a> {
         Hasher { depth, is_some: false, ..self }
     }
 
+    /// Begins a compound value. JSON wraps a variant in a map, which adds a level.
     fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<CompoundDigest<'a>, Error> {
         let inner = if variant.is_some() { self.deeper().deeper() } else { self.deeper() };
         Ok(CompoundDigest {
@@ -411,6 +415,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
         // Directly nested options count towards the depth, because they too can nest without limit.
         let inner = if self.is_some { self.deeper() } else { self };
         let value = Hasher { is_some: true, ..inner }.nested(value)?;
+        // JSON writes `Some(x)` as `x`, so it cannot tell `Some(None)` from `None`.
         if value.kind != Kind::Null {
             return Ok(value);
         }
@@ -532,6 +537,7 @@ parts!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         // `serde` passes a struct with `#[serde(flatten)]` as a map, so a `str` key is a field name.
         let (key, is_field) = (self.item(key)?, type_name::<T>() == "str");
+        // The keys of JSON are strings. A number survives as one only if its type is known at the load.
         match key.kind {
             Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),
             Kind::Scalar if self.inner.is_buffered || !self.lends => self.inner.pass.needs(Form::Doubtful),

@@ -112,6 +112,7 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
     if kept.is_empty() {
         return Ok(());
     }
+    // Swap the kept fields in. If that changes the digest, one of them was a saved field.
     let mut of_factory = loader.replaced.expect("the load has succeeded");
     let as_saved = survey(state)?.hash;
     for (_, swap) in kept {

@@ -109,6 +109,7 @@ fn with_stack<R: Send>(depth: u32, body: impl FnOnce() -> Result<R, Error> + Sen
     })
 }
 
+/// Finds a state's digest, format and depth. A deep state needs a second pass on a larger stack.
 fn survey(state: &(impl Serialize + Sync)) -> io::Result<Survey> {
     match Survey::of(state, JSON_DEPTH).map_err(io::Error::other)? {
         shallow if shallow.too_deep.is_none() => Ok(shallow),
@@ -174,6 +175,7 @@ pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>)
         let mut rest = &mut bytes[..];
         let saved = save(initial, &mut rest, json);
         let length = MAX_CHECKED - rest.len();
+        // A state that is too large, or is saved as CBOR, is not checked.
         if length == MAX_CHECKED || bytes.starts_with(MAGIC) {
             return Ok(());
         }

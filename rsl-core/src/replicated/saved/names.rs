@@ -62,6 +62,8 @@ impl Names {
         self.places[parent].items = Some(self.at);
     }
 
+    /// Moves from the current item to the field `name` of the same parent, and counts that name.
+    /// `is_buffered` also marks all places around the field.
     pub(super) fn name(&mut self, name: &str, is_buffered: bool) {
         let parent = self.places[self.at].parent;
         if let Some(known) = self.places[parent].fields.get(name) {
@@ -134,6 +136,7 @@ impl Names {
 /// Subtracts the names that the loaded state saves.
 struct Recount<'a> {
     places: &'a mut [Place],
+    /// The lists and maps that have begun and not ended, the innermost last.
     open: Vec<Compound>,
 }
 
@@ -154,6 +157,7 @@ impl Recount<'_> {
             return places;
         }
         let items = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
+        // This is a key. Its value belongs to the items, and to any field of that name.
         if outer.is_map {
             let of_value = outer.of_value.insert(items.clone());
             for place in &outer.places {

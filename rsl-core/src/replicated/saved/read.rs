@@ -80,6 +80,7 @@ impl<R: Read> Reader<R> {
         str::from_utf8(self.content(length)?).map_err(|_| damaged())
     }
 
+    /// Reads a number of more than 64 bits, after its tag.
     fn wide(&mut self) -> Result<u128, Error> {
         let Header::Bytes(Some(length)) = self.pull()? else { return Err(damaged()) };
         self.content(length)?.try_into().map(u128::from_be_bytes).map_err(|_| damaged())

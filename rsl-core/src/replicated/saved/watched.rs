@@ -49,6 +49,7 @@ impl Role {
     }
 }
 
+/// Forwards each method with a wrapped visitor. `$role` derives the visitor's role from the current one.
 macro_rules! deserialize {
     ($role:expr => $($method:ident $(($($argument:ident: $type:ty),*))?)*) => {$(
         fn $method<V: Visitor<'de>>(self, $($($argument: $type,)*)? visitor: V) -> Result<V::Value, D::Error> {
@@ -99,6 +100,7 @@ macro_rules! visit {
     (compounds: $($method:ident($access:ident))*) => {$(
         fn $method<A: $access<'de>>(self, parts: A) -> Result<V::Value, A::Error> {
             let value = self.inner.$method(wrap(parts, self.names, self.role));
+            // After an error the place stays, so that the message can name the field.
             if value.is_ok() {
                 self.names.at = self.place;
             }

@@ -17,6 +17,7 @@ impl World<'_> {
     /// Records the configurations that a host commits or enters. A commit counts by itself, because
     /// `Action::Peers` may wait for a write of the identity file.
     pub(crate) fn account_for_configurations(&mut self, host: usize, actions: &[Action]) {
+        // A run is *mixed up* from its first slip on. The hosts of an unrelated second set do not count.
         if !self.is_mixed_up() || self.network.addresses.set_of(host) > 0 {
             return;
         }

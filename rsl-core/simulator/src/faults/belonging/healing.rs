@@ -39,6 +39,7 @@ impl World<'_> {
             Phase::Recovery(Recovery { stage, since: self.calm_at(|_| true), copied: self.counts.copied });
     }
 
+    /// Begins the next stage once this one has reached its goal, or has used up its time.
     pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
         self.empty_misled_directories()?;
         self.follow_addresses()?;
@@ -82,7 +83,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Stops the twin, corrects the lists, and starts all members.
+    /// Stops the twin (a second process with a member's id), corrects the lists, and starts all members.
     pub(crate) fn end_slips(&mut self) -> Check {
         self.mix_up();
         self.retire_twin();
@@ -112,6 +113,7 @@ impl World<'_> {
     /// majority, also in each proposed configuration.
     fn excuse_for_outage(&self) -> Option<Excuse> {
         let account = &self.account;
+        // Whether a host counts for that majority.
         let is_sound = |host: usize| {
             let known = &self.nodes[host];
             // A checkpoint may have made a wrong list permanent.
@@ -136,6 +138,7 @@ impl World<'_> {
                 && !keeps_list
                 && self.follows_set(host)
         };
+        // A member counts only if it runs at its listed address.
         let has_majority = |members: &MemberSet| {
             let is_there = |id| members.get(id).is_some_and(|entry| self.is_at(entry));
             members.has_majority(|id| {
@@ -175,6 +178,7 @@ impl World<'_> {
             }
             return Ok(());
         };
+        // An unfinished change of the members delays the kill too.
         let mut waits = match self.overdue_wish(primary) {
             Some(why) if is_overdue => {
                 return Err(Violation::new("wish never ends", format!("{why}: {}", self.describe_nodes())));
@@ -193,8 +197,7 @@ impl World<'_> {
             // The member has also forked if it won an election alone, with a ballot above those in the log
             // that it has to fetch.
             let has_outbid = is_overdue && known.seen.worked_at.is_some();
-            // "Neither counts the other, and no new set begins, until you correct the list". Here a
-            // checkpoint has made the list permanent.
+            // A checkpoint has made a wrong list permanent, so correcting the list does not help.
             let keeps_list = self.account.relisted.contains(&host)
                 && known.seen.configuration.as_ref().is_some_and(|own| {
                     own.number == self.account.number && own.members != self.account.members

@@ -74,6 +74,7 @@ impl Histories {
                     *digest,
                     ["request ", SECOND_SET_REQUEST].map(is_of),
                 );
+                // A state that `after` has just added has the next free index.
                 if state.0 == known {
                     self.add_requests(vote, state)?;
                 }
@@ -152,6 +153,7 @@ impl Histories {
         (mut one, end): (State, Decree),
         (mut other, other_end): (State, Decree),
     ) -> Option<Decree> {
+        // Walk up to the common ancestor, and find the lowest decree on the way.
         let mut first = Decree(u64::MAX);
         while one != other {
             let deeper =
@@ -159,6 +161,7 @@ impl Histories {
             first = first.min(self.entries[deeper.0].decree);
             *deeper = self.entries[deeper.0].before;
         }
+        // A process that has not executed that decree yet only lags.
         (first <= end.min(other_end)).then_some(first)
     }
 }

@@ -36,6 +36,7 @@ impl World<'_> {
         let Some(machine) = (if is_of_twin { self.account.twin } else { Some(host) }) else { return false };
         let moved = self.network.addresses.of(machine).clone();
         let mut nodes = self.account.members.nodes.clone();
+        // The operator states either the whole list, or only the move.
         let known = nodes.iter_mut().find(|known| known.id == moved.id).filter(|_| self.rng.chance(400));
         let edit = match known {
             Some(known) => {
@@ -70,6 +71,7 @@ impl World<'_> {
         let lists = [wanted.flatten(), present, Some((*self.account.members).clone())];
         for host in (0..self.plan.size()).filter(|host| self.nodes[*host].is_used).collect::<Vec<_>>() {
             let entry = lists.iter().flatten().find_map(|list| list.get(member(host)));
+            // Skip the addresses of a twin, which has 10.0.2.1 or another port.
             if let Some(entry) = entry.filter(|entry| {
                 !self.is_at(entry) && entry.ip.octets()[2] != 2 && entry.rsl_port == node(host).rsl_port
             }) {

@@ -34,10 +34,13 @@ pub(super) struct SecondSet {
 }
 
 impl World<'_> {
+    /// Starts the second set. Like the following steps, it returns false if it cannot apply.
     pub(super) fn found_second_set(&mut self, size: usize, has_same_ids: bool, victims: &[usize]) -> bool {
         if self.account.second_set.is_some() {
             return false;
         }
+        // The first members get the victims' addresses. The ids repeat those of the first set, or lie 20
+        // above them.
         let stranger = |place: u8| {
             let victim = victims.get(usize::from(place)).copied();
             let number = victim.unwrap_or((victims[0] + usize::from(place)) % self.plan.initial.max(size));
@@ -61,6 +64,7 @@ impl World<'_> {
         true
     }
 
+    /// Lets the second set enter a new configuration with the same members, so that it sends invitations.
     pub(super) fn change_second_set(&mut self) -> bool {
         let leads =
             |host: &usize| self.network.addresses.set_of(*host) == 1 && self.nodes[*host].admits_requests();
@@ -80,6 +84,7 @@ impl World<'_> {
             })
     }
 
+    /// Stops the victims, and joins the two networks.
     pub(super) fn take_over(&mut self) -> bool {
         // Sets without an identity cannot be told apart, so both must have served, which gives each an
         // identity.
@@ -97,6 +102,7 @@ impl World<'_> {
         true
     }
 
+    /// Stops the machines that have the victims' addresses, and restarts the victims.
     pub(super) fn give_back(&mut self) -> Result<bool, Violation> {
         let Some(second) = self.account.second_set.clone() else {
             return Ok(false);
@@ -111,8 +117,8 @@ impl World<'_> {
         Ok(true)
     }
 
-    /// At the healing, a second set that still has its victims' addresses keeps them, and the first set has
-    /// to serve without those members. Any other second set stops.
+    /// When the faults end, a second set that still has its victims' addresses keeps them, and the first set
+    /// has to serve without those members. Any other second set stops.
     pub(super) fn settle_second_set(&mut self) {
         let Some(second) = self.account.second_set.clone() else { return };
         let ends = if self.network.addresses.is_joined && self.nodes[second.first].is_used {
@@ -145,7 +151,8 @@ impl World<'_> {
         };
         // In a set of two, it has nobody to ask but the stranger at the address of its peer.
         let has_one_peer = known.seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
-        // An invitation counts if no listed member claims the member in time.
+        // The member may accept an invitation only if no intact member of its list has answered (*claimed*
+        // it) in time.
         let should_wait =
             self.now.since(known.seen.started_at) < self.plan.quickest_delay() * MIN_DELAYS_FOR_LIST;
         let could_claim = |other: usize| {

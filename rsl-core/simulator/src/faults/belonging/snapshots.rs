@@ -32,10 +32,13 @@ pub(super) struct Snapshot {
     /// How the machine was started at that time.
     list: Option<Arc<MemberSet>>,
     pub(super) was_used: bool,
+    /// The hosts that know that the member's log has grown beyond this snapshot.
     pub(super) witnesses: Witnesses,
 }
 
 impl World<'_> {
+    /// Begins the snapshot `number`. With a `pause`, it copies one file at a time while the machine runs.
+    /// Otherwise it copies the whole disk at once.
     pub(super) fn take_snapshot(&mut self, host: usize, number: usize, pause: Option<Duration>) {
         let known = &self.nodes[host];
         // Only a copy of the whole disk keeps the record of its damage.
@@ -72,6 +75,7 @@ impl World<'_> {
         self.copy_file(number);
     }
 
+    /// Copies the next pending file of a snapshot, and schedules the one after it.
     pub(crate) fn copy_file(&mut self, number: usize) {
         let Some(snapshot) = self.account.snapshots.get_mut(&number) else { return };
         let (Some(path), Some(pause)) = (snapshot.pending.pop(), snapshot.pause) else { return };

@@ -33,6 +33,7 @@ impl World<'_> {
     }
 
     /// Turns off the checks that assume a single history, and the faults that only those checks can judge.
+    /// The run is *mixed up* from then on.
     pub(super) fn mix_up(&mut self) {
         if self.is_mixed_up() {
             return;
@@ -48,6 +49,7 @@ impl World<'_> {
         self.checker.mix_up();
     }
 
+    /// Performs a step. Returns false if it cannot apply.
     fn inject(&mut self, step: &Step) -> Result<bool, Violation> {
         if !step.is_ordinary() {
             self.mix_up();
@@ -167,6 +169,8 @@ impl World<'_> {
         }
     }
 
+    /// Starts a *twin*: a second process with the id of member `of`, at another port or IP address. Its
+    /// directory is empty, or a copy of that member's.
     fn start_twin(&mut self, of: usize, has_same_ip: bool, has_copy: bool) -> Result<bool, Violation> {
         let mut list = MemberSet::clone(&self.account.members);
         let Some(own) = list.nodes.iter_mut().find(|known| known.id == member(of)) else { return Ok(false) };
@@ -196,6 +200,7 @@ impl World<'_> {
         self.start(twin).map(|()| true)
     }
 
+    /// Puts every machine back to its snapshot. The snapshots are numbered from `first`.
     fn restore_all(&mut self, first: usize) -> bool {
         let hosts = 0..self.plan.size();
         if !hosts.clone().all(|host| self.account.snapshots.contains_key(&(first + host))) {
@@ -261,7 +266,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Stops a machine and empties its disk.
+    /// Stops a machine and empties its disk. With `is_listed`, its next start gets the founders' list.
     pub(super) fn wipe_machine(&mut self, host: usize, is_listed: bool) {
         self.stop_machine(host);
         self.wipe(host);
@@ -286,6 +291,7 @@ impl World<'_> {
         true
     }
 
+    /// Deletes the logs and checkpoints, and keeps the small files. The checks count that as a wipe.
     fn clean_directory(&mut self, host: usize) {
         self.stop_machine(host);
         let disk = self.nodes[host].disk.clone();

@@ -10,11 +10,15 @@ use crate::world::disk::Crash;
 /// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
 pub(super) struct Author {
     pub(super) rng: Rng,
+    /// The unit of time in which the pauses between steps are given.
     pub(super) unit: Duration,
     pub(super) founders: usize,
     pub(super) first_spare: usize,
+    /// The founder whose address a second set takes.
     pub(super) victim: usize,
+    /// The number of the next snapshot.
     pub(super) snapshots: usize,
+    /// The time of the previous step.
     pub(super) at: Duration,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
@@ -67,6 +71,7 @@ impl Author {
         self.then(1, 4, Step::Change { add, remove, attempts: 5 });
     }
 
+    /// Adds an episode. Each begins at its own random time, so episodes may overlap.
     pub(super) fn episode(&mut self, kind: Kind) {
         self.at = self.units(4, 20);
         match kind {
@@ -148,6 +153,8 @@ impl Author {
         }
     }
 
+    /// Machines that nobody has added start with a list of themselves and some founders. Those founders may
+    /// then be down for a while, and the operator may add the machines after all.
     fn newcomers(&mut self) {
         let new: Vec<usize> =
             (self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
@@ -188,6 +195,7 @@ impl Author {
         self.then(0, 0, Step::Snapshot { host, number, pause });
     }
 
+    /// A member returns on an earlier snapshot, perhaps after the members have changed.
     fn old_directory(&mut self) {
         let host = self.founder();
         let number = self.snapshots;
@@ -229,6 +237,7 @@ impl Author {
         self.then(0, 2, Step::Start(host));
     }
 
+    /// A primary is cut off with many uncommitted votes, and later returns on a snapshot of that moment.
     fn long_tail(&mut self) {
         let host = self.founder();
         let number = self.snapshots;
@@ -245,6 +254,7 @@ impl Author {
         self.return_on(host, number, 800);
     }
 
+    /// A founder misses the beginning of the set, and later meets a wiped member while most others are down.
     fn late_founder(&mut self) {
         let late = self.founder();
         let wiped = (late + 1 + self.rng.index(self.founders - 1)) % self.founders;
@@ -287,6 +297,7 @@ impl Author {
         }
     }
 
+    /// The spares replace all members, although they may not reach each other.
     fn replacement(&mut self) {
         let hosts = (self.first_spare..self.first_spare + SPARES).collect::<Vec<_>>();
         let lasts = self.units(8, 25);
@@ -300,6 +311,7 @@ impl Author {
         self.at += lasts;
     }
 
+    /// The set adds spares, whose addresses a second set then takes over.
     fn drill(&mut self) {
         let victims: Vec<usize> =
             (self.first_spare..self.first_spare + self.rng.pick(&[1, 2, 2, 3])).collect();
@@ -316,6 +328,7 @@ impl Author {
         }
     }
 
+    /// All machines are put back to snapshots, which may be from different moments.
     fn restore(&mut self) {
         let first = self.snapshots;
         let hosts = self.first_spare + SPARES;
@@ -347,6 +360,7 @@ impl Author {
         }
     }
 
+    /// A machine loses its history or its identity.
     fn lose(&mut self, host: usize) {
         let is_listed = self.rng.chance(600);
         let step = match self.rng.below(10) {

@@ -144,6 +144,7 @@ impl SimDisk {
     ) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
+        // Collect the ranges that this harm may hit, in files without unsynced changes.
         for (path, &file) in &state.durable_names {
             let content = &state.files[file];
             if content.durable != content.live {
@@ -167,6 +168,7 @@ impl SimDisk {
             }
         }
         targets.retain(|target| target.length > 0 && (harm != Harm::Misdirected || target.vote.is_some()));
+        // Draw one place, and its wrong bytes.
         let target = targets.get(rng.index(targets.len()))?;
         let at = target.offset + rng.index(target.length);
         let content = &state.files[target.file];

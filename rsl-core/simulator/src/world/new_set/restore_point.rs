@@ -1,4 +1,7 @@
 //! An operator restores a backup and the logs of any node up to a random cut.
+//!
+//! The *cut* is the position or time at which the restore stops. A separate application executes the same
+//! requests, which gives the state that the new set must have.
 
 use std::path::Path;
 use std::time::Duration;
@@ -126,6 +129,7 @@ impl World<'_> {
         let fewest = station.rng.pick(&[0, 2, 2]);
         let places: Vec<usize> =
             (0..votes.len()).filter(|place| votes[*place].request_count() >= fewest).collect();
+        // The number of votes that lie wholly before the cut.
         let mut whole = places.get(station.rng.index(places.len())).copied().unwrap_or(votes.len() / 2);
         let is_readable = end.problem.is_none() && journal_problem(&*station.disk, dir).is_none();
         if is_readable && station.rng.chance(150) {
@@ -134,6 +138,7 @@ impl World<'_> {
         for vote in &votes[..whole] {
             execute(&machine, vote);
         }
+        // Only a `Replicated` can be cut inside a vote, or at a time.
         let until = match (votes.get(whole), machine.service()) {
             (None, _) => Until::End,
             (Some(vote), None) => Until::Position(CommandPosition { decree: vote.decree(), index: 0 }),

@@ -115,7 +115,8 @@ impl<'a> World<'a> {
             known.store = store;
             known.build = Build::newest(&plan);
             known.soundness = Soundness::Sound;
-            // Only then may the start refuse the store, which the operator then empties.
+            // A start may refuse the store only after a restore from a backup, or if the source was damaged.
+            // The operator then empties the store.
             known.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
             // The store of the source may be too old for its directory.
             known.has_lost_store = source.node.is_some();
@@ -176,6 +177,7 @@ impl<'a> World<'a> {
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
         let mut odd = 0;
         let until = self.now + self.plan.patience();
+        // The decree whose vote is forged, and the time at which all members had executed it.
         let mut forged = None;
         let mut executed_at = None;
         while self.now < until {

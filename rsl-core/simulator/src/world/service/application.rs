@@ -98,6 +98,7 @@ impl Data {
     }
 }
 
+/// `Model::digest` puts `is_spoiled` into the lowest bit, so that the checks can judge a digest in the log.
 pub(super) const fn is_of_spoiled_state(digest: u64) -> bool {
     digest & 1 == 1
 }

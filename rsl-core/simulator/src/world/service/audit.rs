@@ -30,6 +30,7 @@ pub(super) struct Audit {
     times: BTreeMap<Decree, (Time, u32)>,
     /// By how many microseconds the time has gone back in each decree that has reset it.
     resets: BTreeMap<Decree, u64>,
+    /// Each use of an idempotency key, by the key's hash and the request's position.
     keys: BTreeMap<(u64, Position), KeyUse>,
 }
 
@@ -67,6 +68,7 @@ impl Audit {
         self.times.last_key_value().map_or(0, |(_, (_, version))| *version)
     }
 
+    /// Checks the outcome of each request of a decree, and the resulting time and version of the set.
     pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         let Executed { outcomes, commands, time, .. } = executed;
         if executed.error.is_some() && outcomes.len() < vote.request_count() as usize {
@@ -78,6 +80,7 @@ impl Audit {
             let text = format!("decree {decree} applies {commands} commands, with the outcomes {outcomes:?}");
             return Err(Violation::new("outcomes", text));
         }
+        // Derive the time and the version from those of the previous decree, and from the requests.
         let (mut latest, mut version) =
             self.times.range(..decree).next_back().map(|(_, both)| *both).unwrap_or_default();
         let before = version;
@@ -117,6 +120,7 @@ impl Audit {
         Ok(())
     }
 
+    /// Checks that a request has ended as its kind and the history demand.
     fn outcome(
         &mut self,
         request: &Request<'_>,
@@ -164,12 +168,13 @@ impl Audit {
         (at, time): (Position, Time),
         done: &Done<Vec<u8>>,
     ) -> Check {
-        // Only the resets after the first use of any key count.
         let fingerprint = fingerprint(request.command);
+        // `now` is the set's time with its resets undone. Only those after the first use of any key count.
         let first = self.keys.keys().map(|(_, at)| at.decree).min();
         let undone =
             self.resets.range(..=at.decree).filter(|(decree, _)| first.is_some_and(|first| first < **decree));
         let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();
+        // The last use of a key before this request, unless it has expired.
         let kept = |key: u64| {
             let last = self.keys.range((key, Position::default())..(key, at)).next_back();
             last.map(|(_, last)| last).filter(|last| now < last.until)
@@ -179,6 +184,7 @@ impl Audit {
             Some((first, later)) => first == later,
             None => first.fingerprint == fingerprint,
         };
+        // The answer that the request must get in place of being applied, if any.
         let due = match kept(key.hash[0]) {
             Some(first) if is_repeat_of(first) => Some(Ok(first.answer.clone())),
             Some(_) => Some(Err(NoAnswer::OtherCommand)),
@@ -186,7 +192,7 @@ impl Audit {
             None => ((0..KEYS).filter_map(kept).count() as u64 >= key.memory / KEY_COST)
                 .then_some(Err(NoAnswer::KeysFull)),
         };
-        // Only an incident takes the time of the set into the future, and keys expire early then.
+        // The lasting keys outlive every run, unless an incident has taken the set's time into the future.
         let is_ahead = |time: &Time| time.0 > EPOCH + YEAR / 2;
         let was_used =
             self.keys.range((key.hash[0], Position::default())..(key.hash[0], at)).next().is_some();

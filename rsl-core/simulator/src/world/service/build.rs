@@ -28,6 +28,7 @@ impl Mended {
         self.0.store(decree.0, Ordering::Relaxed);
     }
 
+    /// Whether the difference has ended before `decree`. The stored value is 0 until it ends.
     pub(super) fn is_at(&self, decree: Decree) -> bool {
         (1..decree.0).contains(&self.0.load(Ordering::Relaxed))
     }
@@ -105,6 +106,7 @@ pub(crate) struct Build {
     pub(crate) version: u32,
     pub(crate) has_digest: bool,
     pub(crate) fails_at_poison: bool,
+    /// This build gives a `STRAY` command another answer and effect.
     pub(crate) strays: bool,
     pub(crate) mended: Mended,
 }
@@ -150,7 +152,7 @@ impl Build {
     }
 }
 
-/// The version that a client's command needs.
+/// The version that a client's command needs. The payload's random length decides it.
 pub(super) fn needs(payload: &[u8]) -> u32 {
     let rest = u32::try_from(payload.len() % 8).unwrap_or_default();
     if payload.starts_with(b"request ") && rest <= NEWEST_VERSION { rest } else { 0 }

@@ -44,6 +44,7 @@ impl Branch {
         last.unwrap_or_default() == before && next.is_none_or(|next| next == (&decree, &after))
     }
 
+    /// A copy of this history up to the decree `last`.
     fn through(&self, last: Decree) -> Branch {
         let mut branch = self.clone();
         branch.audit.forget_after(last);
@@ -69,6 +70,7 @@ impl Forks {
         self.branches.iter().map(|branch| &branch.audit)
     }
 
+    /// A branch that had this state before `end`, and the decree that left it.
     fn origin(&self, state: StateId, end: Decree) -> Result<(&Branch, Decree), Violation> {
         let found = self.branches.iter().find_map(|branch| Some((branch, branch.find(state, end)?)));
         found.ok_or_else(|| Violation::new("unknown state", format!("nobody had {state:?} before {end}")))

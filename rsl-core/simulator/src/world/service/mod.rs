@@ -49,6 +49,7 @@ pub(crate) struct Executed {
     pub(crate) error: Option<Ended>,
     /// The decree has asked for this digest.
     pub(crate) due_digest: Option<DueDigest>,
+    /// The outcomes that the core has not released yet.
     held: Vec<Done<Vec<u8>>>,
     /// What the application itself has seen: the number of commands, their time, and the version of the set.
     commands: u64,

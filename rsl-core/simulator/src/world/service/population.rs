@@ -103,6 +103,7 @@ pub(crate) struct Population {
     rng: Rng,
     /// The number of each client's newest request.
     numbers: [u64; CLIENTS],
+    /// How many microseconds each node's wall clock is ahead.
     skews: BTreeMap<usize, u64>,
     /// The node whose clock may be wrong. `wrong_clock` says whether that clock is ahead, and until when it
     /// is wrong.
@@ -113,7 +114,7 @@ pub(crate) struct Population {
     /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the
     /// digest.
     pub(crate) agreed: BTreeMap<Decree, Decree>,
-    /// The records of a spoiled state that decide, in the order of the log.
+    /// The agreed digests of a state that a planted bug has corrupted (*spoiled*), in the order of the log.
     pub(crate) spoiled: Vec<DigestRecord>,
     /// A primary has proposed such a record. A start is judged by it even before it is committed.
     pub(crate) is_spoiled_proposed: bool,
@@ -231,7 +232,8 @@ impl Population {
         let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
         let plain = core.key([hash, 0], retention, memory);
-        // Both calls meet under one key. The request is independent of the command's fingerprint.
+        // Mix `write_with_key` (`None`) and `write_idempotent` under one key. The latter has one of two
+        // request hashes, whatever the command's fingerprint is.
         let request = match checksum(at.payload) % 7 {
             0 | 1 => None,
             2 | 3 => Some([1; 32]),
@@ -359,6 +361,7 @@ impl Population {
             {
                 self.repeats_across_resets += u64::from(branch.audit.is_reset_since_use(&key, at));
             }
+            // Of all attempts of a forwarded write, only one may be applied.
             if let Done::Applied(_) = done
                 && let Some(write) = self.by_request.get(&checksum(request))
             {

@@ -30,6 +30,7 @@ impl Subscriber {
                         "the stream has not given the commands of the state"
                     );
                 }
+                // The reader has fallen out of the stream's memory, and begins again with the present state.
                 Err(oldest) => {
                     assert!(self.next < oldest && oldest < end, "the stream has dropped its newest decree");
                     *self = Subscriber::at(end, state);

@@ -80,6 +80,7 @@ impl Replica {
         let shared = self.shared();
         let configuration = shared.configuration.lock();
         let members = &configuration.members;
+        // Hide the record of an unfinished change, which the library keeps in the configuration cookie.
         let plain = if shared.models_legacy.get().is_none() { members.without_wish() } else { None };
         (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
     }
