@@ -48,7 +48,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::checks::{clause, clauses, header, scenarios, spec, tidy};
-use crate::packages::{crates, dist, install, nuget};
+use crate::packages::{crates, dist, install, linux, nuget};
 use crate::platforms::{arm, guest, macos, windows};
 use crate::suites::{coverage, cpp, dotnet, instructions, languages, mutants, readme, sanitize};
 
@@ -110,6 +110,8 @@ enum Command {
         #[arg(long)]
         linux_only: bool,
     },
+    /// Build only the library of the packages for Linux x86-64, with its profile-guided optimisation.
+    Library,
     /// Package the crates under target/package/; from there and from a git address, run the demo and a
     /// service.
     Crates {
@@ -208,6 +210,7 @@ fn main() -> ExitCode {
         Command::Header => header::run(),
         Command::Install { prefix } => install::run(&prefix),
         Command::Dist { linux_only } => dist::run(linux_only),
+        Command::Library => linux::run(),
         Command::Crates { only } => Ok(crates::run(only)),
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),

@@ -60,7 +60,12 @@ fn linux(processor: Processor, output: &Path) -> Result<()> {
     let notices = || notices(&processor.linux());
     let mut entries = contents::entries(&built, "lib")?;
     entries.extend(notices()?);
-    archive(&format!("rsl-{VERSION}-linux-{}", processor.name()), &entries, output)?;
+    let name = format!("rsl-{VERSION}-linux-{}", processor.name());
+    archive(&name, &entries, output)?;
+    // Whoever wants to build the same bytes again needs the profile.
+    if built.join(linux::PROFILE).exists() {
+        fs::copy(built.join(linux::PROFILE), output.join(format!("{name}.profdata")))?;
+    }
     for kind in Kind::ALL {
         let mut entries = contents::entries(&built, kind.libraries())?;
         entries.extend(notices()?);
@@ -72,7 +77,7 @@ fn linux(processor: Processor, output: &Path) -> Result<()> {
 fn archive(name: &str, entries: &[Entry], output: &Path) -> Result<()> {
     let stage = tempfile::tempdir()?;
     contents::write(entries, &stage.path().join(name))?;
-    // The same bytes from the same commit: order, owners, modes and times are fixed; gzip writes no time.
+    // The same bytes from the same files: order, owners, modes and times are fixed; gzip writes no time.
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--format=gnu", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg(format!("--mtime=@{}", time()?)).args(["--use-compress-program", "gzip -n"]);

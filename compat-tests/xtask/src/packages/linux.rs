@@ -1,5 +1,6 @@
 //! Builds for Linux as others get them: for glibc 2.28 and later, whatever this machine has.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -8,10 +9,12 @@ use compat_support::native;
 use compat_support::windows::cross_target;
 
 use crate::base::tools::{cross_zigbuild, tool};
-use crate::packages::contents;
+use crate::packages::{contents, profile};
 
 /// The oldest glibc that the builds run with.
 const GLIBC: (u32, u32) = (2, 28);
+/// The profile that the libraries beside it were built with, if there was one.
+pub(crate) const PROFILE: &str = "librsl.profdata";
 
 /// A processor that there are packages for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,33 +58,92 @@ fn target(processor: Processor) -> PathBuf {
 
 /// The directory that holds the libraries and `rsl`, when they have been built.
 pub(crate) fn directory(processor: Processor) -> PathBuf {
-    target(processor).join(processor.linux()).join("release")
+    target(processor).join(processor.linux()).join("shipped")
 }
 
-/// Builds the library, with the name of the installed one, and `rsl`; gives the directory they are in.
+/// Builds the libraries and `rsl`; gives the directory they are in.
 pub(crate) fn build(processor: Processor) -> Result<PathBuf> {
+    let shipped = library(processor)?;
+    let mut build = zigbuild(processor, "zigbuild")?;
+    build.args(["--package", "rsl-cli", "--bins"]);
+    compile(build, &target(processor), "")?;
+    fs::copy(target(processor).join(processor.linux()).join("release/rsl"), shipped.join("rsl"))?;
+    check_glibc(&shipped.join("rsl"))?;
+    Ok(shipped)
+}
+
+/// Builds only the libraries, with the name of the installed one; gives the directory they are in.
+pub(crate) fn library(processor: Processor) -> Result<PathBuf> {
     ensure!(cfg!(all(target_os = "linux", target_arch = "x86_64")), "packages are made on Linux x86_64");
+    let profile = match processor {
+        Processor::X86 => profile::get()?,
+        // A profile fits only the processor and the compiler that it was recorded with.
+        Processor::Arm => None,
+    };
+    let flag = profile.as_ref().map(|file| format!("-Cprofile-use={}", file.display()));
+    let mut build = zigbuild(processor, "rustc")?;
+    build.env("RSL_SONAME", contents::soname());
+    let own_target = target(processor).join("library");
+    compile_library(build, &own_target, &flag.unwrap_or_default())?;
+    let built = own_target.join(processor.linux()).join("release");
+    check_glibc(&built.join("librsl.so"))?;
+
+    let shipped = directory(processor);
+    if shipped.exists() {
+        fs::remove_dir_all(&shipped)?;
+    }
+    fs::create_dir_all(&shipped)?;
+    if let Some(profile) = profile {
+        profile::check_used(&built.join("librsl.a"))?;
+        fs::copy(profile, shipped.join(PROFILE))?;
+    }
+    for name in ["librsl.so", "librsl.a"] {
+        fs::copy(built.join(name), shipped.join(name))?;
+    }
+    Ok(shipped)
+}
+
+/// `cargo xtask library`. True.
+pub(crate) fn run() -> Result<bool> {
+    println!("in {}", library(Processor::X86)?.display());
+    Ok(true)
+}
+
+/// A command of cargo that links for the oldest glibc.
+fn zigbuild(processor: Processor, name: &str) -> Result<Command> {
     let triple = processor.linux();
-    let mut build = match processor {
+    let mut command = match processor {
         Processor::X86 => {
             let mut zigbuild = tool("cargo-zigbuild");
-            zigbuild.arg("zigbuild");
+            zigbuild.arg(name);
             zigbuild
         }
-        Processor::Arm => cross_zigbuild(&triple, "zigbuild")?,
+        Processor::Arm => cross_zigbuild(&triple, name)?,
     };
-    build.args(["--release", "--locked", "--package", "rsl-ffi", "--package", "rsl-cli", "--lib", "--bins"]);
-    build.arg("--target").arg(format!("{triple}.{}.{}", GLIBC.0, GLIBC.1));
-    build.arg("--target-dir").arg(target(processor));
-    build.env("RSL_SONAME", contents::soname()).env("RUSTFLAGS", contents::short_paths()?);
-    build.env_remove("CARGO_BUILD_TARGET");
-    ensure!(build.status().context("cargo-zigbuild")?.success(), "the library does not build for {triple}");
-    let built = directory(processor);
-    for name in ["librsl.so", "rsl"] {
-        let needed = glibc(&built.join(name))?;
-        ensure!(needed <= GLIBC, "{name} for {} needs glibc {needed:?}", processor.name());
-    }
-    Ok(built)
+    command.arg("--target").arg(format!("{triple}.{}.{}", GLIBC.0, GLIBC.1));
+    Ok(command)
+}
+
+/// Completes and runs a `cargo rustc`. These options shape the names of the symbols, so the build that
+/// records a profile needs the same ones.
+pub(super) fn compile_library(mut build: Command, target: &Path, flag: &str) -> Result<()> {
+    // Cargo optimises a library at link time only if it is not also built for Rust programs.
+    build.args(["--package", "rsl-ffi", "--lib", "--crate-type", "cdylib,staticlib"]);
+    build.env("CARGO_PROFILE_RELEASE_LTO", "fat").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1");
+    compile(build, target, flag)
+}
+
+fn compile(mut build: Command, target: &Path, flag: &str) -> Result<()> {
+    build.args(["--release", "--locked", "--target-dir"]).arg(target);
+    build.env("RUSTFLAGS", format!("{} {flag}", contents::short_paths()?)).env_remove("CARGO_BUILD_TARGET");
+    ensure!(build.status().context("cargo cannot be started")?.success(), "this build fails: {build:?}");
+    Ok(())
+}
+
+fn check_glibc(file: &Path) -> Result<()> {
+    let needed = glibc(file)?;
+    ensure!(needed <= GLIBC, "{} needs glibc {needed:?}", file.display());
+    Ok(())
 }
 
 /// The newest glibc whose functions a library or program needs: every one has the version in which it came.

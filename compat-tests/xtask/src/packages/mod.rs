@@ -8,6 +8,7 @@ pub(crate) mod licences;
 pub(crate) mod linux;
 pub(crate) mod nuget;
 mod nuget_samples;
+mod profile;
 pub(crate) mod replicated_dotnet;
 pub(crate) mod system_packages;
 pub(crate) mod windows_arm;

@@ -107,7 +107,7 @@ fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path, complete: b
 
 /// The native libraries: where each goes below `runtimes`, and the file itself.
 fn natives(complete: bool) -> Result<Vec<(&'static str, PathBuf)>> {
-    let mut natives = vec![(LINUX, linux::build(Processor::X86)?.join("librsl.so"))];
+    let mut natives = vec![(LINUX, linux::library(Processor::X86)?.join("librsl.so"))];
     for (place, built) in [
         ("linux-arm64/native/librsl.so", linux::directory(Processor::Arm).join("librsl.so")),
         (WINDOWS, compat_support::windows::directory().join("rsl.dll")),

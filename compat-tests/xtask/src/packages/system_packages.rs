@@ -64,7 +64,7 @@ pub(crate) fn write(
     let stage = tempfile::tempdir()?;
     contents::write(entries, &stage.path().join("usr"))?;
     fs::write(stage.path().join("ldconfig.sh"), "/sbin/ldconfig\n")?;
-    // The same bytes from the same commit.
+    // The same bytes from the same commit and profile.
     for entry in entries.iter().filter(|entry| !matches!(entry.content, Content::Link(_))) {
         let file = fs::File::options().append(true).open(stage.path().join("usr").join(&entry.path))?;
         file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(time))?;

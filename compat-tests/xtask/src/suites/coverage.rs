@@ -11,6 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::base::cargo::cargo;
+use crate::base::llvm;
 use crate::base::sources::root;
 
 /// The parts that are measured, each with its folder below `rsl-core`.
@@ -21,8 +22,6 @@ const PARTS: [(&str, &str); 5] = [
     ("format", "protocol/src/format/"),
     ("wire", "protocol/src/wire/"),
 ];
-/// Installs what is needed.
-const INSTALL: &str = "rustup component add llvm-tools";
 
 /// What to run and to print.
 #[derive(clap::Args)]
@@ -52,9 +51,10 @@ type Lines = BTreeMap<String, BTreeMap<usize, u64>>;
 
 /// Builds, runs, counts and prints.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let (host, tools) = toolchain()?;
+    let llvm_profdata = llvm::tool("llvm-profdata")?;
+    let llvm_cov = llvm::tool("llvm-cov")?;
     let place = root().join("target/coverage");
-    let program = build(&place, &host)?;
+    let program = build(&place, &llvm::host()?)?;
     let profiles = place.join("profiles");
     if profiles.exists() {
         std::fs::remove_dir_all(&profiles)?;
@@ -73,42 +73,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         ensure!(status.success(), "the simulator fails");
     }
     let merged = place.join("merged.profdata");
-    let mut merge = Command::new(tools.join("llvm-profdata"));
+    let mut merge = Command::new(llvm_profdata);
     merge.args(["merge", "--sparse", "--output"]).arg(&merged).arg(&profiles);
     ensure!(merge.status()?.success(), "llvm-profdata fails");
-    let mut export = Command::new(tools.join("llvm-cov"));
+    let mut export = Command::new(llvm_cov);
     export.args(["export", "--format=lcov", "--instr-profile"]).arg(&merged).arg(&program);
     let exported = export.output()?;
     ensure!(exported.status.success(), "llvm-cov fails: {}", String::from_utf8_lossy(&exported.stderr));
     let lines = parse(&String::from_utf8(exported.stdout)?, &root().join("rsl-core"))?;
     print(&lines, args.missed)
-}
-
-/// The name of this platform, and the folder with the LLVM tools: the toolchain's own, or Debian's of the
-/// same major version.
-fn toolchain() -> Result<(String, PathBuf)> {
-    let rustc = |what: &[&str]| -> Result<String> {
-        let output = Command::new("rustc").args(what).current_dir(root()).output().context("rustc")?;
-        Ok(String::from_utf8(output.stdout)?)
-    };
-    let sysroot = rustc(&["--print", "sysroot"])?;
-    let version = rustc(&["-vV"])?;
-    let host =
-        version.lines().find_map(|line| line.strip_prefix("host: ")).context("rustc -vV names no host")?;
-    let llvm = version.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
-    let llvm = llvm.context("rustc -vV names no version of LLVM")?;
-    let places = [
-        Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin"),
-        PathBuf::from(format!("/usr/lib/llvm-{llvm}/bin")),
-    ];
-    let has_tools = |place: &PathBuf| {
-        let is_there = |name: &str| place.join(format!("{name}{}", std::env::consts::EXE_SUFFIX)).exists();
-        is_there("llvm-cov") && is_there("llvm-profdata")
-    };
-    let tools = places.into_iter().find(has_tools);
-    let tools = tools
-        .with_context(|| format!("llvm-cov is missing: `{INSTALL}`, or `apt-get install llvm-{llvm}`"))?;
-    Ok((host.to_owned(), tools))
 }
 
 fn build(place: &Path, host: &str) -> Result<PathBuf> {

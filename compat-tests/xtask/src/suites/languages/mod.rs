@@ -26,6 +26,7 @@ mod history;
 mod large;
 mod member;
 mod speed;
+pub(crate) mod workload;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
