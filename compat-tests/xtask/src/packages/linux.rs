@@ -115,7 +115,8 @@ fn zigbuild(processor: Processor, name: &str) -> Result<Command> {
     let mut command = match processor {
         Processor::X86 => {
             let mut zigbuild = tool("cargo-zigbuild");
-            zigbuild.arg(name);
+            // cargo-zigbuild turns this default off, and the symbols then differ from those in the profile.
+            zigbuild.args([name, "--config", "target-applies-to-host=true"]);
             zigbuild
         }
         Processor::Arm => cross_zigbuild(&triple, name)?,
