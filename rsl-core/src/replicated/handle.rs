@@ -542,8 +542,10 @@ impl<A: Replicable> Replicated<A> {
     /// returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
         // Wait asynchronously first, so that the blocking wait below is short. Otherwise dropping this future
-        // would leave a blocked thread behind.
-        let _ = self.progress().wait_for(|progress| progress.has_ended).await;
+        // would leave a blocked thread behind. `leader` signals the end too, and unlike `progress` it does
+        // not wake this task for each decree.
+        let mut signal = self.0.machine.leader.subscribe();
+        while !self.has_ended() && signal.changed().await.is_ok() {}
         let replica = self.0.replica.clone();
         blocking(move || replica.wait()).await.ok().flatten()
     }
