@@ -353,7 +353,7 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
         above_ceiling(outcomes, options.profile).iter().map(|scope| format!("\"{scope:?}\"")).collect();
     format!(
         "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"excuses\":{{{}}},\"above_ceiling\":[{}],\"unreached\":[{}],\"failures\":[{}]}}",
-        failures.is_empty() && above.is_empty(),
+        failures.is_empty() && above.is_empty() && (!options.reach_all || gaps(outcomes).is_empty()),
         quote(name(options.profile)),
         outcomes.len(),
         trace(outcomes),
