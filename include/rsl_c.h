@@ -1223,7 +1223,7 @@ rsl_win32 RSL_CALL rsl_writer_close(struct rsl_writer *writer);
 rsl_win32 RSL_CALL rsl_writer_abandon(struct rsl_writer *writer);
 
 // Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must
-// be the path that the writer was created with. After an error, the file is removed.
+// be the path that the writer was created with. After an error, rsl_writer_free removes the file.
 rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer, const char *path);
 
 // Releases a writer that `rsl_writer_create_like` has created. The writer's file is deleted unless

@@ -506,7 +506,7 @@ pub unsafe extern "C" fn rsl_writer_abandon(writer: *mut rsl_writer) -> rsl_win3
 }
 
 /// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. `path` must
-/// be the path that the writer was created with. After an error, the file is removed.
+/// be the path that the writer was created with. After an error, rsl_writer_free removes the file.
 ///
 /// # Safety
 /// `writer` is a handle; `path` is a string.

@@ -64,12 +64,15 @@ impl Reads {
     /// Waits until the local state contains every write that was acknowledged before this call, or until the
     /// deadline `until`.
     pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
+        // The helper gets the read at most once. If it makes no query, the next pass asks directly.
         let mut helper = self.begun.as_ref();
         loop {
             let call = self.calls.begin_until(until);
             // A read without concurrent reads queries the replica directly, because batching would only add
             // two task switches.
-            if call.is_alone() || helper.take().is_none_or(|begun| begun.send(call.number()).is_err()) {
+            let batcher = if call.is_alone() { None } else { helper.take() };
+            let is_batched = batcher.is_some_and(|begun| begun.send(call.number()).is_ok());
+            if !is_batched {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
             }

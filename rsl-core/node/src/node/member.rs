@@ -80,7 +80,8 @@ impl Member {
         if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
             identity.note_difference(None);
         }
-        if identity.is_adrift(&cx.core) && !cx.core.must_relearn() && cx.abstains_until == now {
+        let may_lead_at_once = cx.abstains_until == now;
+        if identity.is_adrift(&cx.core) && !cx.core.must_relearn() && may_lead_at_once {
             cx.abstains_until = now + LISTENING_TIME;
         }
         let differs = identity.differs().is_some();
@@ -208,7 +209,7 @@ impl Member {
                     *decree = header.decree;
                 }
                 header.checksum = cx.state.fingerprint();
-                self.identity.copying = self.summaries.differences.reaching(header.decree);
+                self.identity.copying = self.summaries.differences.peer_history_with(header.decree);
             }
             _ => {}
         }
@@ -255,7 +256,7 @@ impl Member {
                 {
                     // Treat the copied checkpoint like a membership change, because the log entries that the
                     // replica skips may contain such a change.
-                    self.summaries.differences.enter(&cx.members);
+                    self.summaries.differences.forget_checksums(&cx.members);
                 }
                 cx.events.push(event);
             }
@@ -393,7 +394,7 @@ impl Member {
                 } else if let Apply::Execute { vote, .. } = apply {
                     self.service.read_ahead(cx, vote);
                     if let Some(members) = vote.reconfiguration() {
-                        self.summaries.differences.enter(members);
+                        self.summaries.differences.forget_checksums(members);
                     }
                 } else if let Apply::Save(request) = apply {
                     self.identity.prepare_save(request.at);

@@ -315,7 +315,7 @@ impl RequestQueue {
     /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued
     /// now. If the result is at least `wanted`, the loop must process the queue at once. Returns `usize::MAX`
     /// if the requests must not be delayed, because the queue is draining or an engine command is waiting.
-    pub(crate) fn want(&self, wanted: usize) -> usize {
+    pub(crate) fn count_and_wake_at(&self, wanted: usize) -> usize {
         let mut state = self.state.lock();
         state.wanted = wanted;
         self.is_due.store(false, Ordering::Release);

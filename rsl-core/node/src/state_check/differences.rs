@@ -66,7 +66,7 @@ impl Differences {
 
     /// Drops the peers' checksums after a membership change, except for members that are known to differ.
     /// Earlier releases do not hash membership changes, so checksums cannot be compared across one.
-    pub(crate) fn enter(&mut self, members: &MemberSet) {
+    pub(crate) fn forget_checksums(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
 
@@ -83,7 +83,7 @@ impl Differences {
     /// Returns the history hashes that one peer has reported. Only lists that contain a hash for `decree`
     /// qualify, and the list that starts earliest is chosen. The result is empty if no list qualifies, or if
     /// another qualifying list contradicts the chosen one.
-    pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
+    pub(crate) fn peer_history_with(&self, decree: Decree) -> Vec<(Decree, u64)> {
         // A list is complete only if it includes the initial hash, which is 0.
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);

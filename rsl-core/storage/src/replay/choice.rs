@@ -17,7 +17,7 @@ impl Replay<'_> {
         let listing = self.listing;
         let limit = self.limit;
         // Set once a read has failed, because the application may then hold a partly loaded checkpoint.
-        let mut holds_damage = false;
+        let mut is_partly_loaded = false;
         // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and
         // usable at the next start.
         let mut may_be_sound = false;
@@ -41,7 +41,7 @@ impl Replay<'_> {
             let loaded = if with_state {
                 target.load(Some(&mut reader))
             } else {
-                self.load_nothing(target, decree == Decree::ZERO && !holds_damage)
+                self.load_nothing(target, decree == Decree::ZERO && !is_partly_loaded)
             };
             if target.has_failed() {
                 return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
@@ -49,7 +49,7 @@ impl Replay<'_> {
             // The application may have ignored a read error. In that case the state that it loaded must not
             // be used [STOR-46].
             if !loaded || reader.has_failed() {
-                holds_damage |= reader.has_failed();
+                is_partly_loaded |= reader.has_failed();
                 let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
                 // The application may have failed on damaged data before a checksum revealed the damage.
                 if !reader.has_failed() && !matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }))
@@ -68,7 +68,7 @@ impl Replay<'_> {
             return Ok(());
         }
         self.require_history(may_be_sound || !self.refused.is_empty())?;
-        if !self.load_nothing(target, !holds_damage) || target.has_failed() {
+        if !self.load_nothing(target, !is_partly_loaded) || target.has_failed() {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
         Ok(())

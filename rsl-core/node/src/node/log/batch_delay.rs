@@ -53,7 +53,7 @@ pub(crate) struct BatchDelay {
     /// more clients.
     full: usize,
     /// The commit latency of the last log entry.
-    vote: Duration,
+    latency: Duration,
     /// The number of further log entries that are proposed without waiting for the clients' next requests.
     rest: u32,
     /// The backoff: if the next wait for clients times out, this many log entries are then sent without
@@ -91,7 +91,7 @@ impl Default for BatchDelay {
             sent: 0,
             sent_at: Instant(0),
             full: usize::MAX,
-            vote: Duration::ZERO,
+            latency: Duration::ZERO,
             rest: 0,
             next_rest: 1,
             is_pipelining: false,
@@ -115,7 +115,7 @@ impl BatchDelay {
             }
             Phase::Returning { wanted, until } if has_same_role => {
                 // The event loop is woken when `wanted` requests are waiting.
-                let came = request_queue.want(wanted) >= wanted;
+                let came = request_queue.count_and_wake_at(wanted) >= wanted;
                 if !came && now < until {
                     return Taken::default();
                 }
@@ -125,7 +125,7 @@ impl BatchDelay {
         }
         self.phase = Phase::Idle;
         // Arm the wake-up before draining the queue, so that no later request is missed.
-        request_queue.want(1);
+        request_queue.count_and_wake_at(1);
         let taken = request_queue.take();
         let count = |command: &Command| match command {
             Command::Replicate(requests) => requests.len(),
@@ -142,7 +142,8 @@ impl BatchDelay {
             }
         } else if self.sent > 0 {
             self.pace.sent(now);
-            self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(VOTE_TIMEOUT.0, VOTE_TIMEOUT.1) };
+            self.phase =
+                Phase::Voting { until: now + (4 * self.latency).clamp(VOTE_TIMEOUT.0, VOTE_TIMEOUT.1) };
             self.full = self.full_after(&taken);
             if self.begins_early(now, request_queue) {
                 self.phase = Phase::Due;
@@ -157,15 +158,15 @@ impl BatchDelay {
         self.leaves_at = None;
         let next_at = if self.may_overlap() { self.pace.next_at(now) } else { None };
         let Some(next_at) = next_at else {
-            return request_queue.want(self.full) >= self.full && self.is_pipelining;
+            return request_queue.count_and_wake_at(self.full) >= self.full && self.is_pipelining;
         };
-        let waiting = request_queue.want(1);
+        let waiting = request_queue.count_and_wake_at(1);
         if waiting > 0 && now >= next_at {
             return true;
         }
         // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by
         // half.
-        if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
+        if request_queue.count_and_wake_at(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
         false
@@ -227,18 +228,18 @@ impl BatchDelay {
         }
     }
 
-    /// Records that the engine has committed a log entry. `vote` is the entry's commit latency.
-    pub(crate) fn voted(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
-        self.pace.voted(now, vote);
+    /// Records that the engine has committed a log entry. `latency` is the time that this took.
+    pub(crate) fn voted(&mut self, now: Instant, latency: Duration, request_queue: &RequestQueue) {
+        self.pace.voted(now, latency);
         if matches!(self.phase, Phase::Voting { .. }) {
-            self.await_clients(now, vote, request_queue);
+            self.await_clients(now, latency, request_queue);
         }
     }
 
     /// Decides how long to delay the next log entry, so that the clients of the last entry can send their
-    /// next requests. `vote` is the time that the last entry took.
-    fn await_clients(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
-        self.vote = vote;
+    /// next requests. `latency` is the time that the last entry took.
+    fn await_clients(&mut self, now: Instant, latency: Duration, request_queue: &RequestQueue) {
+        self.latency = latency;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
             // While several log entries are in flight, `Pace` decides when the next one is proposed,
@@ -248,17 +249,17 @@ impl BatchDelay {
             }
             return;
         }
-        let waiting = request_queue.want(1);
+        let waiting = request_queue.count_and_wake_at(1);
         let all = self.sent.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
         // If few requests are waiting, most clients had a request in the last log entry, and send the next
         // one only after they get the answer. Wait for as long as that entry took. Otherwise, requests arrive
         // independently of the answers, and five eighths of that time is enough.
-        let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
+        let patience = if waiting <= self.sent / 4 { latency } else { latency * 5 / 8 }.min(LONGEST_WAIT);
         let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;
-        self.phase = if waits && request_queue.want(wanted) < wanted {
+        self.phase = if waits && request_queue.count_and_wake_at(wanted) < wanted {
             Phase::Returning { wanted, until: now + patience }
         } else if waits || waiting > 0 {
             Phase::Due

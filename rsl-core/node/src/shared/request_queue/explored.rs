@@ -142,7 +142,7 @@ fn no_request_is_slept_through() {
         let queue = queue();
         queue.open();
         let thread = submitter(&queue, &[1, 2]);
-        let seen = queue.want(2);
+        let seen = queue.count_and_wake_at(2);
         assert_eq!(thread.join().unwrap(), [1, 2]);
         assert!(seen >= 2 || queue.is_due());
     });

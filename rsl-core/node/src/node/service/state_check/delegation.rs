@@ -29,7 +29,7 @@ pub(in crate::node::service) struct Delegation {
     last: Option<(Decree, Instant)>,
     /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the
     /// log's newest digest at that time.
-    unrecorded: Option<(Instant, Decree)>,
+    wait: Option<(Instant, Decree)>,
     /// An operator is waiting for this member to take a digest itself, at some point after this decree.
     ordered_after: Option<Decree>,
     /// Set if this member delegated the digest at this decree, and must now compute a later digest itself.
@@ -95,14 +95,14 @@ impl Service {
             || applied.failed_digest.is_some()
             || agreement.is_disputed()
             || self.comparison.has_differences();
-        let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
+        let checkpoint_awaits_digest = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
         // A member with a state on disk never delegates its digest to the secondaries. New members and
         // backups copy that member's live state, so the state must be checked.
         cx.state.stored.is_on()
             || is_upgrading
             || has_choice
             || is_in_doubt
-            || holds_checkpoint
+            || checkpoint_awaits_digest
             || self.delegation.ordered_after.is_some()
     }
 
@@ -120,27 +120,29 @@ impl Service {
         let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
-        let newest = delegates.iter().filter_map(|report| newest_of(report)).max();
+        let newest_reported = delegates.iter().filter_map(|report| newest_of(report)).max();
         // Base the pause between digests on the fastest member. Otherwise one stalled member could suspend
         // all digests for a long time.
-        let finished = delegates.iter().filter(|report| newest_of(report) == newest);
+        let finished = delegates.iter().filter(|report| newest_of(report) == newest_reported);
         let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
         let recorded = applied.agreement.newest();
         let is_awaited = delegates.iter().any(|report| report.wants_digest_after >= Some(recorded));
 
         let delegation = &mut self.delegation;
-        delegation.schedule.update(newest.unwrap_or_default().0, quickest, now);
+        delegation.schedule.update(newest_reported.unwrap_or_default().0, quickest, now);
         if delegation.last.map(|(decree, _)| decree) != applied.delegated {
             delegation.last = applied.delegated.map(|decree| (decree, now));
         }
         // Each new digest in the log restarts the wait.
-        let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
-        delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
+        let waiting = delegation.wait.filter(|(_, record)| *record == recorded);
+        delegation.wait = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
         // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter
         // if another secondary has finished its digest and is waiting to publish a checkpoint.
-        let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
+        let waited = delegation.wait.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
-            || (is_awaited && newest >= unrecorded && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
+            || (is_awaited
+                && newest_reported >= unrecorded
+                && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
         let has_failed = unrecorded.is_some() && (!can_agree || is_late);
         let is_owed = needs_own || has_failed || !cx.state.request_queue.is_open();
         let owed = if is_owed { applied.delegated } else { None };
