@@ -266,7 +266,8 @@ fn a_deleted_directory_is_not_created_again() {
     let place = set.secondary();
     let deleted = set.dir(place).with_extension("deleted");
     fs::rename(set.dir(place), &deleted).unwrap();
-    fs::remove_dir_all(deleted).unwrap();
+    // The member keeps its directory open, and may add a file during the deletion.
+    until_ok(|| fs::remove_dir_all(&deleted));
     set.until_said(place, &["its directory was deleted while it runs"]);
     set.replicate_five();
     assert!(!set.dir(place).exists());
