@@ -13,7 +13,6 @@ pub const MAX_MEMBER_ID: usize = 63;
 /// Quirk: ids are ordered by length first, then bytewise [WIRE-66]; for canonical decimals that is numeric
 /// order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-#[repr(C)]
 pub struct MemberId {
     length: u8,
     /// The id, followed by zeroes.
@@ -74,18 +73,16 @@ impl MemberId {
         &self.bytes
     }
 
-    /// The length and the first seven bytes, as a number that sorts like them. With `repr(C)` this is one
-    /// load.
+    /// The length and the first seven bytes, as a number that sorts like them.
     #[inline]
-    const fn prefix(&self) -> u64 {
-        let [a, b, c, d, e, f, g, ..] = self.bytes;
-        u64::from_be_bytes([self.length, a, b, c, d, e, f, g])
+    pub(super) const fn prefix(&self) -> u64 {
+        let [a, b, c, d, e, f, g, h, ..] = self.bytes;
+        (self.length as u64) << 56 | u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> 8
     }
 
-    /// The bytes after the [prefix](Self::prefix), as numbers that sort like them.
-    #[inline]
-    fn suffix(&self) -> impl Iterator<Item = u64> {
-        self.bytes[7..].as_chunks().0.iter().map(|word| u64::from_be_bytes(*word))
+    /// Whether the [prefix](Self::prefix) holds the whole id.
+    pub(super) const fn fits_prefix(&self) -> bool {
+        self.length <= 7
     }
 
     /// Whether this is the empty id.
@@ -166,7 +163,7 @@ impl Ord for MemberId {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match self.prefix().cmp(&other.prefix()) {
-            Ordering::Equal if self.length > 7 => self.suffix().cmp(other.suffix()),
+            Ordering::Equal if !self.fits_prefix() => self.bytes.cmp(&other.bytes),
             order => order,
         }
     }

@@ -1,6 +1,5 @@
 //! A map by member id, for the tables that every message consults.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Index;
 
@@ -16,20 +15,25 @@ pub struct MemberMap<V> {
     values: Vec<V>,
 }
 
-/// The index of `id` in the sorted `ids`, or as an error the index at which it would be inserted. Unlike
-/// `binary_search`, this stops at a match, which saves half of the comparisons in a short list.
+/// Up to this many ids, a scan is faster than a binary search.
+const FEW: usize = 8;
+
+/// The index of `id` in the sorted `ids`, or as an error the index at which it would be inserted.
 #[inline(never)]
 fn find(ids: &[MemberId], id: &MemberId) -> Result<usize, usize> {
-    let mut range = 0..ids.len();
-    while !range.is_empty() {
-        let middle = range.start + range.len() / 2;
-        match ids[middle].cmp(id) {
-            Ordering::Equal => return Ok(middle),
-            Ordering::Less => range.start = middle + 1,
-            Ordering::Greater => range.end = middle,
-        }
+    if ids.len() <= FEW
+        && id.fits_prefix()
+        && let Some(index) = ids.iter().position(|known| known.prefix() == id.prefix())
+    {
+        return Ok(index);
     }
-    Err(range.start)
+    search(ids, id)
+}
+
+/// Apart from `find`, so that the scan needs no stack frame.
+#[inline(never)]
+fn search(ids: &[MemberId], id: &MemberId) -> Result<usize, usize> {
+    ids.binary_search(id)
 }
 
 impl<V> MemberMap<V> {
