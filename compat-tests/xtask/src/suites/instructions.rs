@@ -2,9 +2,9 @@
 //! cost.
 //!
 //! Three processes of `rsl-core/examples/hot_path.rs` form a set. One of them runs under Valgrind, which
-//! counts all of its threads, but not the kernel. Timers still follow the clock, so the counts of two runs
-//! differ by a few percent. No count fails the command: whoever changes the path of a write looks at the
-//! change, and records the new figures with `--record`.
+//! counts all of its threads, but not the kernel. Timers still follow the clock, so a busy machine adds
+//! turns, and up to a tenth to the counts. No count fails the command: whoever changes the path of a write
+//! looks at the change, and records the new figures with `--record`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -77,8 +77,8 @@ impl Files {
     }
 
     /// Reads all files, and returns whether one that a restart needs has gone bad. The caller must then tell
-    /// the engine, which starts a new log and takes a checkpoint. A file that is replaced already may stay for
-    /// long, and must not cause a checkpoint at every scrub.
+    /// the engine, which starts a new log and takes a checkpoint. A file that is replaced already may stay
+    /// for long, and must not cause a checkpoint at every scrub.
     #[must_use]
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
         // The previous check may still be running, because reading very large files can take longer than a

@@ -117,8 +117,8 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether no primary is ready, the intact members are no majority, and only damaged logs have the entries
-    /// that the others lack. A member whose log goes bad while it runs keeps its position.
+    /// Whether no primary is ready, the intact members are no majority, and only damaged logs have the
+    /// entries that the others lack. A member whose log goes bad while it runs keeps its position.
     pub(crate) fn waits_for_damaged_logs(&self) -> bool {
         let mut primaries = self.processes().filter(|run| run.node.role() == Role::Primary);
         if primaries.any(|run| run.node.unready(run.clock.shows(self.now)).is_none()) {
