@@ -37,6 +37,7 @@ fn write_out(text: Arguments<'_>) {
 
 mod base;
 mod checks;
+mod languages;
 mod nightly;
 mod packages;
 mod platforms;
@@ -50,7 +51,7 @@ use clap::{Parser, Subcommand};
 use crate::checks::{clause, clauses, header, scenarios, spec, tidy};
 use crate::packages::{crates, dist, install, linux, nuget};
 use crate::platforms::{arm, guest, macos, windows};
-use crate::suites::{coverage, cpp, dotnet, instructions, languages, mutants, readme, sanitize};
+use crate::suites::{coverage, cpp, dotnet, instructions, mutants, readme, sanitize};
 
 /// Project automation.
 #[derive(Parser)]

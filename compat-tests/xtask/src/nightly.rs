@@ -15,9 +15,10 @@ use crate::base::cargo::{built_binary, cargo, simulator, simulator_tests, worksp
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
 use crate::base::{optimised, prerequisites};
+use crate::languages;
 use crate::packages::{dist, nuget};
 use crate::platforms::{arm, guest, macos, windows};
-use crate::suites::{dotnet, instructions, languages, mutants, sanitize};
+use crate::suites::{dotnet, instructions, mutants, sanitize};
 
 /// Simulated clusters of each profile, without a budget.
 const SEEDS: u64 = 20_000;

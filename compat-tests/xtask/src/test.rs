@@ -13,9 +13,10 @@ use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
 use crate::checks::spec::Selection;
 use crate::checks::{clauses, tidy};
+use crate::languages;
 use crate::packages::install;
 use crate::platforms::windows_headers;
-use crate::suites::{dotnet, examples, languages, readme, test_programs};
+use crate::suites::{dotnet, examples, readme, test_programs};
 
 /// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
 const COMPLETE: &[&str] =

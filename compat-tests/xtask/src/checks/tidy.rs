@@ -289,6 +289,7 @@ const LAYERS: &[Layer] = &[
         layer: "compat-tests/xtask/src/base",
         never: &["crate::checks", "crate::packages", "crate::platforms", "crate::suites"],
     },
+    Layer { layer: "compat-tests/xtask/src/languages", never: &["crate::packages", "crate::suites"] },
     Layer { layer: "compat-tests/xtask/src/packages", never: &["crate::platforms", "crate::suites"] },
     // The boundary is over the driver and the offline tools; what they consist of is none of its business.
     Layer { layer: "rsl-ffi/src", never: &["crate::engine", "crate::wire", "crate::format", "crate::net"] },

@@ -10,8 +10,8 @@ use compat_support::native;
 
 use crate::base::cargo::cargo;
 use crate::base::llvm;
+use crate::languages::workload;
 use crate::packages::linux::{self, Processor};
-use crate::suites::languages::workload;
 
 /// Names a profile to use, or is `off`. No two runs of the workload count alike, so only a given profile
 /// makes a build repeatable.

@@ -5,7 +5,6 @@ pub(crate) mod cpp;
 pub(crate) mod dotnet;
 pub(crate) mod examples;
 pub(crate) mod instructions;
-pub(crate) mod languages;
 pub(crate) mod mutants;
 pub(crate) mod readme;
 pub(crate) mod sanitize;

@@ -21,7 +21,7 @@
 
 mod ageing;
 mod checked_load;
-#[path = "../../../../../rsl-core/tests/checked_load/history.rs"]
+#[path = "../../../../rsl-core/tests/checked_load/history.rs"]
 mod history;
 mod large;
 mod member;
