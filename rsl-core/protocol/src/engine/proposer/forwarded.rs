@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::queue::encoded_len;
 use super::{Proposer, envelope_len};
 use crate::engine::context::Context;
 use crate::types::MemberId;
@@ -106,7 +107,7 @@ impl Proposer {
             return None;
         }
         let envelope = envelope_len(cx.version, &self.cookie);
-        let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
+        let len: u64 = requests.iter().map(encoded_len).sum();
         let queued = self.queue.len();
         // The primary's own requests are exempt from this limit, because they were already limited on
         // submission.

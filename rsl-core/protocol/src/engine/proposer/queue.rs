@@ -31,6 +31,11 @@ pub(super) struct QueuedVote {
     len: u64,
 }
 
+/// The bytes that a request takes in a vote, with its length field.
+pub(super) fn encoded_len(request: &Bytes) -> u64 {
+    4 + request.len() as u64
+}
+
 /// The votes that wait to be proposed, in order.
 #[derive(Debug, Default)]
 pub(super) struct Queue(VecDeque<QueuedVote>);
@@ -54,7 +59,10 @@ impl Queue {
                 return true;
             }
             let mut tokens = vote.proposal.tokens.iter();
-            vote.requests.retain(|_| tokens.next() != Some(&RequestToken::OTHER));
+            let is_forwarded = |_: &mut Bytes| tokens.next() == Some(&RequestToken::OTHER);
+            for dropped in vote.requests.extract_if(.., is_forwarded) {
+                vote.len -= encoded_len(&dropped);
+            }
             vote.proposal.tokens.retain(|token| *token != RequestToken::OTHER);
             !vote.requests.is_empty()
         });
@@ -105,7 +113,7 @@ impl Queue {
 
     pub(super) fn push(&mut self, request: Request, envelope: u64, max_len: u64) {
         let exclusive = request.exclusive || request.last_decree;
-        let vote = self.vote_for(4 + request.payload.len() as u64, exclusive, envelope, max_len);
+        let vote = self.vote_for(encoded_len(&request.payload), exclusive, envelope, max_len);
         vote.requests.push(request.payload);
         vote.proposal.tokens.push(request.token);
     }
@@ -117,10 +125,30 @@ impl Queue {
         envelope: u64,
         max_len: u64,
     ) {
-        let len = requests.iter().map(|request| 4 + request.len() as u64).sum();
+        let len = requests.iter().map(encoded_len).sum();
         let vote = self.vote_for(len, false, envelope, max_len);
         vote.shares.push(Share { member, id, first: u32::try_from(vote.requests.len()).unwrap_or(u32::MAX) });
         vote.requests.extend(requests);
         vote.proposal.tokens.resize_with(vote.requests.len(), || RequestToken::OTHER);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_requests_leave_the_length_of_the_queue() {
+        let mut queue = Queue::default();
+        let own =
+            Request { payload: "own".into(), token: RequestToken(1), exclusive: false, last_decree: false };
+        queue.push(own, 100, 1000);
+        let len_of_own = queue.len();
+        let batch = (MemberId::default(), BatchId { run: 1, number: 1 });
+        queue.push_batch(batch, vec!["forwarded".into()], 100, 1000);
+        assert!(queue.len() > len_of_own);
+        queue.drop_forwarded();
+        assert_eq!(queue.len(), len_of_own);
+        assert_eq!(queue.pop().unwrap().requests, ["own"]);
     }
 }
