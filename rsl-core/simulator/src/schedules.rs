@@ -195,11 +195,35 @@ fn the_only_log_with_the_newest_entries_goes_bad() {
             plan
         });
         reach(plans, |world| {
-            world.checker.excuses.contains(Excuse::NoMajority)
+            world.checker.excuses.contains(Excuse::DamagedLogs)
                 && world.course.is_open() == incident.is_some()
                 && world.waits_for_damaged_logs()
         });
     }
+}
+
+/// Each log entry holds one request, and the disks commit fewer entries than the clients write. The queues
+/// grow until every write times out before its turn. The set must answer again when the load has fallen.
+#[test]
+fn an_overloaded_set_answers_when_the_load_falls() {
+    let plans = sets(3, &[]).map(|mut plan| {
+        plan.node.limits.batched_bytes = 1;
+        plan.node.limits.forwarded_bytes = 1;
+        plan.node.found_with_pipelining = false;
+        plan.service.forwards = 1000;
+        Plan { sync: MOMENT, load: MOMENT / 5, safety: SECOND * 10, loses_minority: true, ..plan }
+    });
+    reach(plans, |world| world.checker.excuses.contains(Excuse::Overload));
+}
+
+/// A member on an unnoticed old directory helps to replace a committed change of the members. The one member
+/// that has that change returns, exposes the old directory, and stops for the difference.
+#[test]
+fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
+    let plan = Plan::new(8_300_219, Profile::Belonging);
+    reach(std::iter::once(plan), |world| {
+        world.checker.excuses.contains(Excuse::MisledElection) && world.is_exposed_late(0)
+    });
 }
 
 /// The forged vote has to go to another member then [V7-47].

@@ -133,6 +133,8 @@ pub(crate) struct Checker {
     pub(crate) busy: usize,
     /// Forwarded requests that a replica has reported as never to be executed.
     refused: Vec<Vec<u8>>,
+    /// Forwarded requests whose callers were told "unknown" before any replica had executed them.
+    abandoned: Vec<Vec<u8>>,
     pub(crate) aborted: u64,
     /// The highest decree that a client has got an answer from.
     pub(crate) answered: Decree,
@@ -182,6 +184,7 @@ impl Checker {
         history.first_configuration(configuration.number, Arc::clone(&configuration.members));
         Checker {
             busy: 0,
+            abandoned: Vec::new(),
             history,
             histories: Histories::new(),
             has_slips,
@@ -360,11 +363,21 @@ impl Checker {
         self.history.acked(member(node), key, value)
     }
 
-    /// Records the forwarded requests that a replica has given back as certainly not executed.
+    /// Records the forwarded requests that a replica has given back without an answer.
     pub(crate) fn returned(&mut self, writes: &[(Write, Fate)]) {
-        self.busy += writes.iter().filter(|(_, fate)| *fate == Fate::Busy).count();
-        let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
-        self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
+        for (write, fate) in writes {
+            self.busy += usize::from(*fate == Fate::Busy);
+            if *fate != Fate::Unknown {
+                self.refused.push(write.payload.to_vec());
+            } else if !self.history.contains_request(&write.payload) {
+                self.abandoned.push(write.payload.to_vec());
+            }
+        }
+    }
+
+    /// Whether a decree after `decree` holds a request whose caller had already given up.
+    pub(crate) fn has_executed_abandoned_after(&self, decree: Decree) -> bool {
+        self.abandoned.iter().any(|request| self.history.decree_of(request) > Some(decree))
     }
 
     /// Checks a node's call to its application, in a restart or afterwards: each state must match the

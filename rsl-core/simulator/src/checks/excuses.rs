@@ -118,14 +118,15 @@ excuses! {
     ];
 
     /// Holds only while the members that have lost nothing are too few.
-    NoMajority: Service, waives [LIVENESS, &["incident"]], rows [
+    NoMajority: Service, waives [LIVENESS], rows [
         "No majority runs.",
         "A majority of the members has lost data.",
         "Exactly half of the members have lost data",
         "The only member of a set has lost data.",
-        "A majority still has complete logs.",
         "But every member that has the state is down",
     ];
+    /// Holds only while no majority is intact, and all logs with the entries that a member lacks are damaged.
+    DamagedLogs: Service, waives [LIVENESS, &["incident"]], rows ["A majority still has complete logs."];
     /// The set gets more time, and `rsl vouch` for new directories. Ends when a majority may vote.
     UnadmittedMajority: Service, waives [LIVENESS], rows [
         "The other members cannot form a majority without it",
@@ -155,6 +156,9 @@ excuses! {
     ];
     /// Holds only while the set commits requests and refuses others as `Busy`.
     FullQueue: Service, waives [LIVENESS], rows ["The queue of the primary is full"];
+    /// Holds once in a run, while the set commits writes whose callers have given up. Ends when that
+    /// backlog is committed.
+    Overload: Service, waives [&["liveness"]], rows ["Clients keep forwarding more writes than the set can commit"];
 
     /// Ends with the next successful start.
     TornAppend: Member, waives [&["XFER-44", "PROTO-14", "PROTO-26"]], rows [
@@ -234,7 +238,7 @@ impl World<'_> {
             open.push(Excuse::UnwitnessedBuild);
         }
         if self.waits_for_damaged_logs() {
-            open.push(Excuse::NoMajority);
+            open.push(Excuse::DamagedLogs);
         }
         open
     }

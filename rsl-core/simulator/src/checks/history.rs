@@ -435,6 +435,11 @@ impl History {
     pub(crate) fn contains_request(&self, request: &[u8]) -> bool {
         self.requests.contains_key(request)
     }
+
+    /// The decree in which a client's request was executed.
+    pub(crate) fn decree_of(&self, request: &[u8]) -> Option<Decree> {
+        self.requests.get(request).copied()
+    }
 }
 
 fn majority_of(members: Option<&Arc<MemberSet>>) -> usize {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::excuses::Excuse;
 use crate::plan::{Stop, node_of};
+use crate::world::clients::Load;
 use crate::world::disk::Crash;
 use crate::world::{Check, Conditions, Event, Phase, World};
 use rsl_core_protocol::engine::{Command, Wait};
@@ -199,6 +200,9 @@ impl World<'_> {
         // "No majority runs": a change of the members that was under way can leave too few of them.
         if !self.has_sound_majority() {
             self.excuse(Excuse::NoMajority, "liveness");
+            if self.load == Load::Paused {
+                self.load = Load::Light;
+            }
             self.repair_outside();
             self.demand_progress();
             return Ok(());
@@ -209,8 +213,9 @@ impl World<'_> {
         let bound = self.time_bound(now.copied - before.copied);
         // A set that commits requests while its full queue refuses others also counts as serving.
         let is_saturated = now.busy > before.busy && now.requests > before.requests;
-        let is_answered =
-            (now.acknowledged > before.acknowledged || is_saturated) && now.chosen > before.chosen;
+        let is_answered = (now.acknowledged > before.acknowledged || is_saturated)
+            && now.chosen > before.chosen
+            && self.load != Load::Paused;
         if is_answered {
             if now.acknowledged == before.acknowledged {
                 self.excuse(Excuse::FullQueue, "liveness");
@@ -222,9 +227,11 @@ impl World<'_> {
                 ..outage
             };
         } else if self.now > outage.since + bound {
-            return Err(
-                self.stuck(&format!("a sound majority without {:?} serves nothing", self.outside), bound)
-            );
+            if !self.relieve_overload(before.chosen) {
+                let text = format!("a sound majority without {:?} serves nothing", self.outside);
+                return Err(self.stuck(&text, bound));
+            }
+            outage = Outage { since: self.now, before: Some(now), ..outage };
         }
         self.phase = Phase::Outage(outage);
         if !is_answered || outage.answers > 0 || self.now < outage.until {
@@ -248,6 +255,19 @@ impl World<'_> {
             self.phase = Phase::Outage(Outage { answers: 1, until, ..outage });
         }
         Ok(())
+    }
+
+    /// Lowers the load if it explains why the set has answered nothing since `decree`. Returns whether the set
+    /// gets more time.
+    fn relieve_overload(&mut self, decree: Decree) -> bool {
+        let has_backlog = self.checker.has_executed_abandoned_after(decree);
+        self.load = match self.load {
+            Load::Full | Load::Paused if has_backlog => Load::Paused,
+            Load::Paused => Load::Light,
+            Load::Full | Load::Light => return false,
+        };
+        self.excuse(Excuse::Overload, "liveness");
+        true
     }
 
     /// Finds a member that is not broken and knows its configuration, but does not vote yet.

@@ -308,7 +308,7 @@ impl World<'_> {
         match notification {
             Notification::Abort(Cookie(token), why) => self.aborted(end, token, why)?,
             // The checker does not follow the change of a second set.
-            Notification::AbortChange(cookie, _) if cookie == Cookie::NONE => {}
+            Notification::AbortChange(..) if self.network.addresses.set_of(node) > 0 => {}
             Notification::AbortChange(Cookie(token), _) => self.checker.aborted(node, token)?,
             Notification::Status(is_primary) => {
                 self.counts.promotions += u64::from(is_primary);

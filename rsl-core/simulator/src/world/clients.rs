@@ -18,6 +18,17 @@ use rsl_core_protocol::types::Decree;
 /// A client that is told to try again does so after this time.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
+/// How much the clients write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Load {
+    /// As much as the plan says.
+    Full,
+    /// Nothing, until an overloaded set has committed its backlog.
+    Paused,
+    /// A tenth of the plan's load, for the rest of a run that has had an overload.
+    Light,
+}
+
 /// The call by which a client submits a payload to a service on the core of `Replicated`.
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
@@ -66,6 +77,9 @@ impl World<'_> {
         if !self.is_healed()
             && (!self.rng.chance(self.plan.writes) || self.do_clients_wait() || self.now < self.quiet_until)
         {
+            return Ok(());
+        }
+        if self.load == Load::Paused || (self.load == Load::Light && !self.rng.chance(100)) {
             return Ok(());
         }
         self.write_at_strangers()?;

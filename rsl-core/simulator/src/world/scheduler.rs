@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::clients::Load;
 use super::disk::SimDisk;
 use super::event::Event;
 use super::network::{End, Network};
@@ -197,6 +198,7 @@ pub(crate) struct World<'a> {
     pub(crate) account: Account,
     /// The clients write nothing before this time, unless the faults have ended.
     pub(crate) quiet_until: Instant,
+    pub(crate) load: Load,
 }
 
 impl<'a> World<'a> {
@@ -236,6 +238,7 @@ impl<'a> World<'a> {
             release: Release::default(),
             account: Account::new(plan),
             quiet_until: Instant(0),
+            load: Load::Full,
         }
     }
 

@@ -99,10 +99,14 @@ impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
         let is_mixed_up = checker.is_mixed_up();
-        // A hole looks like damage, which only other members can repair.
-        let was_alone =
-            checker.history.configurations().any(|(_, _, members)| nodes_of(members) == [self.node]);
-        let repairs_holes = self.plan.repairs && !was_alone;
+        // A hole looks like damage, which only other members can repair. The log before the hole holds at
+        // least the configuration in which this member has last voted.
+        let last_voted_in = checker.voted_in(self.node);
+        let may_be_alone = checker
+            .history
+            .configurations()
+            .any(|(number, _, members)| number >= last_voted_in && nodes_of(members) == [self.node]);
+        let repairs_holes = self.plan.repairs && !may_be_alone;
         // A failed start is a violation, unless an injected fault or an operator's mistake explains it.
         let failed = |error: &dyn std::fmt::Display| {
             if self.faulty || self.disk.is_off() || self.store.has_died() {

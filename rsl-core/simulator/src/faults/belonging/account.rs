@@ -155,8 +155,8 @@ pub(crate) struct Account {
     pub(super) is_refounded: bool,
     /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
-    /// A member has run on an old directory while too few members could know that it was old.
-    pub(super) was_blind: bool,
+    /// The hosts that have run on an old directory while too few members could know that it was old.
+    pub(super) unnoticed: BTreeSet<usize>,
     /// A wiped member has founded a set, and could not know better.
     has_blind_founder: bool,
     /// For each pair of hosts whose states have forked, since when they have been in contact.
@@ -196,7 +196,7 @@ impl Account {
             cause_of_fork: None,
             is_refounded: false,
             has_short_fork: false,
-            was_blind: false,
+            unnoticed: BTreeSet::new(),
             has_blind_founder: false,
             forked: BTreeMap::new(),
         }
@@ -418,10 +418,12 @@ impl World<'_> {
         }
         // Record whether an old directory could go unnoticed, and which founders have met each other.
         for host in self.first_set().filter(|host| running[*host]) {
-            self.account.was_blind |= self.could_go_unnoticed(host);
+            if self.could_go_unnoticed(host) {
+                self.account.unnoticed.insert(host);
+            }
             let has_won =
                 self.nodes[host].process.as_ref().is_some_and(|member| member.node.role() == Role::Primary);
-            if self.account.was_blind && has_won && !self.is_current(host) {
+            if !self.account.unnoticed.is_empty() && has_won && !self.is_current(host) {
                 self.account.misled.insert(host);
             }
             let met: Vec<usize> = (0..self.plan.initial)

@@ -109,43 +109,48 @@ impl World<'_> {
         self.excuse_for_outage().is_none()
     }
 
-    /// Why the set need not serve. `None` if the hosts that have lost nothing and have not forked are a
-    /// majority, also in each proposed configuration.
+    /// Whether a host has lost nothing and has not forked, so that it counts for the majority that must serve.
+    fn has_lost_nothing(&self, host: usize) -> bool {
+        let account = &self.account;
+        let known = &self.nodes[host];
+        // A checkpoint may have made a wrong list permanent.
+        let keeps_wrong_list = account.relisted.contains(&host)
+            && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
+        // Before the first request the founders have had nothing to lose.
+        let is_founder = account.branches.is_empty() && !account.has_loss && host < self.plan.initial;
+        // An unnoticed old directory may have committed empty decrees in place of the decrees that this member
+        // has.
+        let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
+            || (!account.unnoticed.is_empty() && known.has_stopped());
+        known.is_used
+            && !known.is_stranded
+            && self.is_intact(host)
+            && !self.is_exposed_late(host)
+            && !is_outvoted
+            && (known.seen.loss.is_none() || is_founder)
+            && !keeps_wrong_list
+            && self.follows_set(host)
+    }
+
+    /// Whether a host has served from an old directory, and has given up its vote because a member that
+    /// remembers the newer directory has returned.
+    pub(crate) fn is_exposed_late(&self, host: usize) -> bool {
+        let had_old_directory = self.account.is_restored || self.account.unnoticed.contains(&host);
+        had_old_directory && self.nodes[host].process.as_ref().is_some_and(|member| member.must_relearn())
+    }
+
+    /// Why the set need not serve. `None` if the hosts that have lost nothing are a majority, also in each
+    /// proposed configuration.
     fn excuse_for_outage(&self) -> Option<Excuse> {
         let account = &self.account;
-        // Whether a host counts for that majority.
-        let is_sound = |host: usize| {
-            let known = &self.nodes[host];
-            // A checkpoint may have made a wrong list permanent.
-            let keeps_list = account.relisted.contains(&host)
-                && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
-            // Before the first request the founders have had nothing to lose.
-            let is_founder = account.branches.is_empty() && !account.has_loss && host < self.plan.initial;
-            // An unnoticed old directory may have committed empty decrees in place of the decrees that this
-            // member has.
-            let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
-                || (account.was_blind && known.has_stopped());
-            // After a restore, a member that starts late may still tell a ready member that its snapshot was
-            // older.
-            let is_told =
-                account.is_restored && known.process.as_ref().is_some_and(|member| member.must_relearn());
-            known.is_used
-                && !known.is_stranded
-                && self.is_intact(host)
-                && !is_told
-                && !is_outvoted
-                && (known.seen.loss.is_none() || is_founder)
-                && !keeps_list
-                && self.follows_set(host)
-        };
         // A member counts only if it runs at its listed address.
         let has_majority = |members: &MemberSet| {
-            let is_there = |id| members.get(id).is_some_and(|entry| self.is_at(entry));
             members.has_majority(|id| {
-                is_there(id) && (0..self.plan.size()).any(|host| self.id_of(host) == id && is_sound(host))
+                members.get(id).is_some_and(|entry| self.is_at(entry))
+                    && (0..self.plan.size()).any(|host| self.id_of(host) == id && self.has_lost_nothing(host))
             })
         };
-        let mut open = account.proposed.iter().filter(|(number, _)| *number > account.number);
+        let mut undecided = account.proposed.iter().filter(|(number, _)| *number > account.number);
         // After a restore every member has lost something, and a late one may truthfully tell the others so.
         let is_old = |host: &Node| host.is_used && matches!(host.seen.loss, Some((Loss::Old { .. }, _)));
         let has_forked = self.first_set().any(|host| !self.follows_set(host));
@@ -154,12 +159,14 @@ impl World<'_> {
             Some(Excuse::UnevenSnapshots)
         } else if account.has_short_fork {
             Some(Excuse::ShortFork)
-        } else if has_majority(&account.members) && open.all(|(_, members)| has_majority(members)) {
+        } else if has_majority(&account.members) && undecided.all(|(_, members)| has_majority(members)) {
             None
-        } else if account.misled.is_empty() {
-            Some(Excuse::NoMajority)
-        } else {
+        } else if !account.misled.is_empty()
+            || account.unnoticed.iter().any(|host| self.is_exposed_late(*host))
+        {
             Some(Excuse::MisledElection)
+        } else {
+            Some(Excuse::NoMajority)
         }
     }
 

@@ -26,7 +26,7 @@ impl World<'_> {
             account.cause_of_fork = None;
             account.is_refounded = false;
             account.has_short_fork = false;
-            account.was_blind = false;
+            account.unnoticed.clear();
             account.has_blind_founder = false;
         }
     }
