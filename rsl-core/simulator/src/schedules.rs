@@ -226,6 +226,16 @@ fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
     });
 }
 
+/// Newcomers with another list call the founders before the set has begun. The set must begin when the
+/// operator has corrected that [V7-54].
+#[test]
+fn newcomers_with_another_list_delay_the_founding() {
+    let plan = Plan::new(9_101_528, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        world.checker.excuses.contains(Excuse::WrongList) && world.checker.acknowledged() > 0
+    });
+}
+
 /// The forged vote has to go to another member then [V7-47].
 #[test]
 fn the_first_secondary_of_a_new_set_becomes_its_primary() {

@@ -11,7 +11,7 @@ use rsl_core_protocol::engine::Limits;
 /// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its
 /// least value to its default.
 pub(super) fn limits(seed: u64) -> Limits {
-    let rng = &mut Rng::new(seed, 83);
+    let rng = &mut Rng::new(seed, 85);
     let mut limits = Limits::DEFAULT;
     if rng.chance(500) {
         return limits;

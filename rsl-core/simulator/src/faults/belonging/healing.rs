@@ -8,8 +8,10 @@ use super::account::Loss;
 use super::checks::FORK_DETECTION_TIMEOUT;
 use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
+use crate::checks::soundness::Soundness;
 use crate::world::{Check, Node, Phase, World};
-use rsl_core_protocol::types::{Instant, MemberSet};
+use rsl_core_protocol::engine::Wait;
+use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 
 /// The time for copies and the restarts after them, which the set gets in addition to the bound of an outage.
 const COPY_ALLOWANCE: Duration = Duration::from_secs(3);
@@ -42,6 +44,7 @@ impl World<'_> {
     /// Begins the next stage once this one has reached its goal, or has used up its time.
     pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
         self.empty_misled_directories()?;
+        self.unlist_newcomers()?;
         self.follow_addresses()?;
         let lasted = self.now.since(since);
         let limit = self.time_bound(self.counts.copied - copied) + COPY_ALLOWANCE + self.plan.load * 2;
@@ -83,6 +86,30 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Restarts the newcomers without their lists, if their calls keep the founders from beginning the set. A
+    /// founder cannot tell such a caller from a member of an existing set.
+    fn unlist_newcomers(&mut self) -> Check {
+        let suspects_other_set = |node: &Node| {
+            let engine = node.process.as_ref().and_then(|process| process.node.engine());
+            engine.is_some_and(|engine| engine.waits_for() == Some(Wait::OtherSet))
+        };
+        let has_begun = !self.account.branches.is_empty();
+        if has_begun || !self.nodes[..self.plan.initial].iter().any(suspects_other_set) {
+            return Ok(());
+        }
+        for host in self.plan.initial..self.plan.size() {
+            let known = &self.nodes[host];
+            if known.is_used && known.list.is_some() && known.seen.accepted == Decree::ZERO {
+                self.excuse(Excuse::WrongList, "liveness");
+                self.stop_machine(host);
+                self.wipe(host);
+                self.nodes[host].list = None;
+                self.start_machine(host)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Stops the twin (a second process with a member's id), corrects the lists, and starts all members.
     pub(crate) fn end_slips(&mut self) -> Check {
         self.mix_up();
@@ -116,8 +143,10 @@ impl World<'_> {
         // A checkpoint may have made a wrong list permanent.
         let keeps_wrong_list = account.relisted.contains(&host)
             && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
-        // Before the first request the founders have had nothing to lose.
-        let is_founder = account.branches.is_empty() && !account.has_loss && host < self.plan.initial;
+        // Before the first request the founders have had nothing to lose. They cannot know that once a
+        // directory shows a loss.
+        let shows_loss = account.has_loss || self.nodes.iter().any(|node| node.soundness == Soundness::Lost);
+        let is_founder = account.branches.is_empty() && !shows_loss && host < self.plan.initial;
         // An unnoticed old directory may have committed empty decrees in place of the decrees that this member
         // has.
         let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
