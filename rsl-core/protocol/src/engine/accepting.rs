@@ -1,7 +1,9 @@
 //! The procedures of an acceptor: accept a vote, promise a ballot, log both, and hand the chosen votes to the
 //! application.
 
-use super::acceptor::{PositiveAnswer, can_outbid};
+use std::collections::VecDeque;
+
+use super::acceptor::{AfterReply, PositiveAnswer, can_outbid};
 use super::claims::{Claim, Subject};
 use super::context::Role;
 use super::core::Engine;
@@ -10,9 +12,9 @@ use super::input::Origin;
 use super::leadership::Reason;
 use super::report::Report;
 use super::vote_cache::CachedVote;
-use super::window::{Place, replaces_values};
+use super::window::{Newest, Place, replaces_values};
 use crate::format::Record;
-use crate::types::{Ballot, Decree, Instant, RareBranch};
+use crate::types::{Ballot, Decree, Instant, Position, RareBranch};
 use crate::wire::{Header, Prepare, Vote};
 
 impl Engine {
@@ -30,73 +32,94 @@ impl Engine {
         if self.proposer.is_relinquishing() || self.cx.stopped {
             return;
         }
-        // Tracks the connection that still needs an acknowledgement. If consecutive votes arrive on one
-        // connection, only the last vote is acknowledged [PROTO-80] [HARD-327].
-        let mut unanswered: Option<Origin> = None;
+
+        // The connection that still needs an acknowledgement. If consecutive votes arrive on one connection,
+        // only the last vote is acknowledged [PROTO-80] [HARD-327].
+        let mut needs_ack: Option<Origin> = None;
         let mut accepted_any = false;
-        while let Some(CachedVote { from, at, vote, was_kept }) = batch.pop_front() {
-            if let Some(origin) = unanswered.take_if(|origin| origin.connection != from.connection)
-                && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
+        while let Some(cached) = batch.pop_front() {
+            let from = cached.from;
+            if let Some(previous) = needs_ack.take_if(|previous| previous.connection != from.connection)
+                && self.acknowledge(&previous) == AfterReply::StartElection
             {
-                return self.elect_after_relinquish();
+                return self.on_primary_relinquished();
             }
-            let position = vote.position();
-            let current = self.cx.accepted.position();
-            let place = self.window.place_of(&self.cx, &vote);
-            if place == Place::Known {
+
+            match self.window.place_of(&self.cx, &cached.vote) {
                 // The log has this vote already, so the replica acknowledges its newest vote again.
-                unanswered = Some(from);
-            } else if place == Place::Old {
-                // Refuse only if the sender is outdated. A vote for the previous decree may just be late.
-                if position.ballot < self.cx.promised || position.decree.next() < current.decree {
-                    self.out.answer_not_accepted(&self.cx, &from, 0);
+                Place::Known => needs_ack = Some(from),
+                Place::Old => self.on_old_vote(&from, cached.vote.position()),
+                Place::Next if self.conflicts_with_accepted(&cached.vote) => {
+                    self.on_conflicting_vote(&from, &cached.vote);
                 }
-            } else if place == Place::Next {
-                if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
-                    if position.ballot < self.cx.promised {
-                        // The different value need not be a conflict. While catching up, this replica may
-                        // have constructed and logged a filler vote, which holds a later primary's value
-                        // under the old ballot [XFER-16].
-                        self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
-                    } else {
-                        // The sender has proposed two values under one ballot [DEC-21].
-                        self.out.report(Report::ConflictingVote(vote.header().member));
+                Place::Next => {
+                    if self.cx.role == Role::Primary || self.proposer.is_primary() {
+                        self.become_secondary();
+                        self.propose_or_demote();
                     }
-                    continue;
+                    self.accept(cached.vote, Some(cached.received_at));
+                    accepted_any = true;
+                    needs_ack = Some(from);
                 }
-                if self.cx.role == Role::Primary || self.proposer.is_primary() {
-                    self.become_secondary();
-                    self.propose_or_demote();
+                Place::Later => {
+                    if let Some(previous) = needs_ack
+                        && self.acknowledge(&previous) == AfterReply::StartElection
+                    {
+                        self.schedule_election_after_relinquish();
+                    }
+                    return self.on_vote_after_gap(cached, batch);
                 }
-                self.accept(vote, Some(at));
-                accepted_any = true;
-                unanswered = Some(from);
-            } else {
-                // Votes before this one are missing, so this replica is behind [PROTO-79].
-                if unanswered
-                    .is_some_and(|origin| self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin))
-                {
-                    self.stand_after_relinquish();
-                }
-                // The other members serve only the votes that are on their disks. A replica that is quicker
-                // than those disks could never fetch this vote, and would always be one vote behind. So it
-                // keeps the vote once, and drops it if fetching has not closed the gap.
-                if !was_kept {
-                    batch.push_front(CachedVote { from, at, vote, was_kept: true });
-                    self.acceptor.keep_cached_votes(batch);
-                }
-                return self.initialize();
             }
         }
         self.acceptor.reuse_cache(batch);
-        if let Some(origin) = unanswered
-            && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
+
+        if let Some(origin) = needs_ack
+            && self.acknowledge(&origin) == AfterReply::StartElection
         {
-            return self.elect_after_relinquish();
+            return self.on_primary_relinquished();
         }
         if accepted_any {
             self.become_secondary();
         }
+    }
+
+    fn acknowledge(&mut self, to: &Origin) -> AfterReply {
+        self.acceptor.answer_accepted(&self.cx, &mut self.out, to)
+    }
+
+    /// Refuses an old vote only if its sender is outdated. A vote for the previous decree may just be late.
+    fn on_old_vote(&mut self, from: &Origin, position: Position) {
+        if position.ballot < self.cx.promised || position.decree.next() < self.cx.accepted.decree() {
+            self.out.answer_not_accepted(&self.cx, from, 0);
+        }
+    }
+
+    /// Whether `vote` has the decree and ballot of the newest accepted vote, but another value.
+    fn conflicts_with_accepted(&self, vote: &Vote) -> bool {
+        vote.position().is_same(&self.cx.accepted.position()) && !vote.same_value(&self.cx.accepted)
+    }
+
+    fn on_conflicting_vote(&mut self, from: &Origin, vote: &Vote) {
+        if vote.ballot() < self.cx.promised {
+            // The sender need not be at fault. While catching up, this replica may have constructed and
+            // logged a filler vote, which holds a later primary's value under the old ballot [XFER-16].
+            self.out.answer_not_accepted(&self.cx, from, self.acceptor.payload());
+        } else {
+            // The sender has proposed two values under one ballot [DEC-21].
+            self.out.report(Report::ConflictingVote(vote.header().member));
+        }
+    }
+
+    /// Starts to catch up, because the log lacks the votes before `cached` [PROTO-79].
+    fn on_vote_after_gap(&mut self, cached: CachedVote, mut later_votes: VecDeque<CachedVote>) {
+        // The other members serve only the votes that are on their disks. A replica that is quicker than
+        // those disks could never fetch this vote, and would always be one vote behind. So it keeps the vote
+        // once, and drops it if fetching has not closed the gap.
+        if !cached.was_kept {
+            later_votes.push_front(CachedVote { was_kept: true, ..cached });
+            self.acceptor.keep_cached_votes(later_votes);
+        }
+        self.initialize();
     }
 
     /// Returns true if pending log writes must finish before the replica accepts or proposes another vote.
@@ -110,15 +133,15 @@ impl Engine {
     /// The primary has given up leadership, so this replica calls an election: at once, unless the primary
     /// has named another successor [PROTO-84]. A candidate starts again, because its Prepare names a decree
     /// that is no longer the newest [PROTO-96].
-    fn elect_after_relinquish(&mut self) {
+    fn on_primary_relinquished(&mut self) {
         if self.cx.role == Role::Preparing {
             self.become_secondary();
         }
-        self.stand_after_relinquish();
+        self.schedule_election_after_relinquish();
     }
 
     /// Makes an election due now, or after the head start of a named successor.
-    pub(super) fn stand_after_relinquish(&mut self) {
+    pub(super) fn schedule_election_after_relinquish(&mut self) {
         match self.handover.head_start(&self.cx) {
             Some(wait) => self.leadership.set_timer(
                 &self.cx,
@@ -133,24 +156,13 @@ impl Engine {
     pub(super) fn on_prepare(&mut self, from: &Origin, prepare: Prepare) {
         let position = prepare.header.position();
         let decree = self.cx.accepted.decree();
-        let both_vote = self.cx.votes && self.cx.is_voter(prepare.header.member);
-        if self.proposer.is_relinquishing()
-            || position.ballot == Ballot::EMPTY
-            || !both_vote
-            || self.lease.bound_until(&self.cx).is_some()
-        {
+        if !self.may_answer_candidate(&prepare.header) {
             return;
         }
+
         let newest = self.cx.newest_in(&prepare.header);
         if position.ballot < self.cx.promised || newest.is_behind(&self.cx.newest()) {
-            if position.ballot >= self.cx.promised {
-                self.leadership.on_refused_candidate();
-            }
-            // A candidate that is exactly one decree behind gets no answer [HARD-326].
-            if position.decree.next() < decree || position.ballot < self.cx.promised || newest.is_linked {
-                self.out.answer_not_accepted(&self.cx, from, 0);
-            }
-            return;
+            return self.refuse_candidate(from, position, newest);
         }
         // Ignore a Prepare whose ballot carries this replica's id, because only this replica may use such a
         // ballot [PROTO-7].
@@ -158,27 +170,9 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // A candidate that is not ahead of this replica has reached a majority without the member that
-            // this replica is fetching from. The fetch is then unnecessary, so cancel it. If fetches were not
-            // cancelled, one unresponsive member could block the others one after another, and no majority
-            // would ever be free to elect a primary [XFER-53].
-            let is_level = position.decree <= decree && position.ballot > self.cx.promised;
-            if is_level
-                && !self.must_relearn()
-                && self.learner.do_without_source(&self.cx, &mut self.out, prepare.header.member)
-            {
-                self.initialize();
-            }
-            // Buffer the Prepare until the current round of status queries ends. If the set still uses legacy
-            // elections, drop the Prepare instead, as the legacy library does [V7-57].
-            if newest.is_linked || self.cx.settings.fast_failover {
-                self.leadership.keep_rival(&self.cx, from, &prepare);
-                // Ask the candidate for its status again. It may have been down when the status round began,
-                // and its reply may be needed.
-                self.repeat_status_query(prepare.header.member);
-            }
-            return self.admission.keep_prepare(from, prepare);
+            return self.on_prepare_while_initializing(from, prepare, newest);
         }
+
         let question =
             Question::AcceptMessage { from: prepare.header.member, cookie: prepare.cookie.clone() };
         self.log_promise(prepare);
@@ -191,55 +185,103 @@ impl Engine {
         if position.decree > decree { self.initialize() } else { self.become_secondary() }
     }
 
+    /// Whether the Prepare with this header deserves a promise or a refusal. Otherwise it is ignored.
+    fn may_answer_candidate(&self, prepare: &Header) -> bool {
+        if self.proposer.is_relinquishing() || prepare.ballot == Ballot::EMPTY {
+            return false;
+        }
+        let both_are_voters = self.cx.is_voting && self.cx.is_voter(prepare.member);
+        both_are_voters && self.lease.active_grant_until(&self.cx).is_none()
+    }
+
+    /// Refuses a candidate whose ballot is too low, or whose log is behind. `newest` is its newest vote.
+    fn refuse_candidate(&mut self, from: &Origin, prepare: Position, newest: Newest) {
+        let has_low_ballot = prepare.ballot < self.cx.promised;
+        if !has_low_ballot {
+            self.leadership.on_refused_candidate();
+        }
+        // Without pipelining, a candidate that is exactly one decree behind gets no answer [HARD-326].
+        let is_far_behind = prepare.decree.next() < self.cx.accepted.decree();
+        if is_far_behind || has_low_ballot || newest.is_linked {
+            self.out.answer_not_accepted(&self.cx, from, 0);
+        }
+    }
+
+    /// Handles an acceptable Prepare that this replica cannot answer yet, because it is in a status round or
+    /// is catching up. `newest` is the candidate's newest vote.
+    fn on_prepare_while_initializing(&mut self, from: &Origin, prepare: Prepare, newest: Newest) {
+        let candidate = prepare.header.member;
+
+        // A candidate that is not ahead of this replica has reached a majority without the member that this
+        // replica is fetching from. The fetch is then unnecessary, so cancel it. If fetches were not
+        // cancelled, one unresponsive member could block the others one after another, and no majority would
+        // ever be free to elect a primary [XFER-53].
+        let is_up_to_date = prepare.header.decree <= self.cx.accepted.decree() && !self.must_relearn();
+        if is_up_to_date && prepare.header.ballot > self.cx.promised {
+            let was_cancelled = self.learner.cancel_transfer_for_election(&self.cx, &mut self.out, candidate);
+            if was_cancelled {
+                self.initialize();
+            }
+        }
+
+        // Buffer the Prepare until the current round of status queries ends. If the set still uses legacy
+        // elections, drop the Prepare instead, as the legacy library does [V7-57].
+        if newest.is_linked || self.cx.settings.fast_failover {
+            self.leadership.keep_rival(&self.cx, from, &prepare);
+            // Ask the candidate for its status again. It may have been down when the status round began, and
+            // its reply may be needed.
+            self.repeat_status_query(candidate);
+        }
+        self.admission.keep_prepare(from, prepare);
+    }
+
     /// Handles a refusal of this replica's vote or Prepare: the sender has promised a higher ballot, or is
     /// ahead [PROTO-92] [HARD-325].
     pub(super) fn on_not_accepted(&mut self, header: &Header) {
-        let position = header.position();
         if self.cx.role == Role::Initializing {
             return;
         }
+        let sender = header.member;
+        let position = header.position();
         let claim = Claim::Position(position);
-        // Act on the refusal of any vote in flight, not only the newest. The refusing member may never reach
-        // the newest vote, and the primary may need that member for a majority.
-        let is_in_flight =
-            self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
-        // A late refusal concerns an earlier vote. A member is shut out if it is not ahead, and only its
-        // higher promise keeps it from accepting votes.
-        let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
-        let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
-        // As in the legacy library, a primary steps down when a member first refuses a vote in flight. With
-        // fast fail-over it does not, because the pre-vote might prevent the election of a successor.
-        let gives_way = !is_late
-            && !self.cx.settings.fast_failover
-            && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
-        if self.cx.role == Role::Primary && is_shut_out && !gives_way {
-            return self.on_higher_promise(header.member, claim);
+        let has_higher_promise = position.ballot > self.cx.promised;
+        let is_ahead = position.decree > self.cx.accepted.decree();
+        let is_late = self.is_late_refusal(position);
+        // This replica trusts a member's first refusal, and steps down or raises its promise. If that refusal
+        // proves wrong, later refusals from the same member are ignored as long as a majority
+        // replies [HARD-391].
+        let is_distrusted = self.claims.claimed_wrongly(&self.cx, sender, Subject::Refusal);
+
+        if self.cx.role == Role::Primary && has_higher_promise && can_outbid(&self.cx, position) {
+            // As in the legacy library, a primary steps down when a member first refuses a vote in flight.
+            // With fast fail-over it does not, because the pre-vote might prevent the election of a
+            // successor.
+            let remains_primary = is_late || self.cx.settings.fast_failover || is_distrusted;
+            if remains_primary {
+                return self.on_higher_promise(sender, claim);
+            }
         }
         if is_late {
             // A candidate still learns from it that this member will never promise the present ballot.
-            if self.cx.role == Role::Preparing
-                && position.ballot > self.cx.promised
-                && self.claims.may_act_on(&self.cx, header.member, Subject::Refusal)
-            {
-                self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Refusal, claim);
+            let ballot_is_too_low = self.cx.role == Role::Preparing && has_higher_promise;
+            if ballot_is_too_low && self.claims.may_act_on(&self.cx, sender, Subject::Refusal) {
+                self.claims.back_off(&self.cx, &mut self.out, sender, Subject::Refusal, claim);
                 self.leadership.retry_candidacy_soon(&self.cx, &mut self.prng);
             }
             return;
         }
-        if position.decree <= self.cx.accepted.decree() && position.ballot <= self.cx.promised {
+        if !is_ahead && !has_higher_promise {
             return;
         }
-        // This replica trusts a member's first refusal, and steps down or raises its promise. If that refusal
-        // proves wrong, later refusals from the same member are ignored as long as a majority
-        // replies [HARD-391].
-        if self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal) {
+        if is_distrusted {
             if matches!(self.cx.role, Role::Primary | Role::Preparing) {
-                self.on_objection(header.member, claim);
+                self.on_objection(sender, claim);
             }
             return;
         }
-        self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Refusal, claim);
-        if position.decree > self.cx.accepted.decree() {
+
+        self.claims.back_off(&self.cx, &mut self.out, sender, Subject::Refusal, claim);
+        if is_ahead {
             self.initialize();
         } else {
             // Promise the higher ballot, as if a Prepare for it had arrived. The log record uses the protocol
@@ -248,6 +290,15 @@ impl Engine {
             self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
             self.become_secondary();
         }
+    }
+
+    /// Whether `refusal` concerns an earlier vote that is not in flight. The refusal of any vote in flight
+    /// matters: the refusing member may never reach the newest vote, and the primary may need that member for
+    /// a majority.
+    fn is_late_refusal(&self, refusal: Position) -> bool {
+        let is_in_flight =
+            self.proposer.in_flight().next().is_some_and(|oldest| oldest.decree <= refusal.decree);
+        refusal.is_lower(&self.cx.accepted.position()) && !is_in_flight
     }
 
     /// Accepts a vote for the current or the next decree (ACCEPT in the specification). Without pipelining, a
@@ -268,7 +319,7 @@ impl Engine {
             if !is_linked {
                 self.pass(self.cx.accepted.clone(), Vec::new(), None);
             }
-            self.leadership.expire_take_over(&self.cx, true);
+            self.leadership.cancel_take_over();
             self.leadership.set_timer(
                 &self.cx,
                 &self.subscription,
@@ -336,7 +387,7 @@ impl Engine {
         let ballot = prepare.header.ballot;
         assert!(ballot >= self.cx.promised, "promises never fall [PROTO-14]");
         if ballot > self.cx.promised {
-            let checkpoint = self.checkpoints.current().0;
+            let checkpoint = self.checkpoints.newest_decree();
             if checkpoint >= self.cx.accepted.decree() && checkpoint > Decree::ZERO {
                 // A copied checkpoint is ahead of the log [XFER-27], so log the promise under a decree after
                 // the checkpoint. A legacy replica would crash at every start if a log record that the
@@ -402,11 +453,13 @@ impl Engine {
         if self.cx.role != Role::Secondary || self.cx.stopped || chosen.decree <= self.cx.passed {
             return;
         }
-        let is_plain = self.cx.accepted.reconfiguration().is_none() && !self.cx.accepted.relinquish();
+        let is_ordinary_vote = self.cx.accepted.reconfiguration().is_none() && !self.cx.accepted.relinquish();
         if chosen.decree <= position.decree && self.cx.accepted.is_linked() {
             self.pass_before(chosen.decree.next());
         }
-        if chosen == position && is_plain && !self.checkpoints.save_is_due(&self.cx, &self.subscription) {
+        let newest_is_chosen = chosen == position;
+        if newest_is_chosen && is_ordinary_vote && !self.checkpoints.save_is_due(&self.cx, &self.subscription)
+        {
             RareBranch::ChosenByAnswer.reached();
             self.pass(self.cx.accepted.clone(), Vec::new(), None);
         }

@@ -35,6 +35,20 @@ pub(super) enum PositiveAnswer {
     Promise { to: Origin, prepare: Position, newest: Newest },
 }
 
+/// What the engine must do after the acceptor has replied to a vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AfterReply {
+    Continue,
+    /// The vote announces that the primary is stepping down [PROTO-84].
+    StartElection,
+}
+
+impl AfterReply {
+    const fn for_vote(relinquish: bool) -> AfterReply {
+        if relinquish { AfterReply::StartElection } else { AfterReply::Continue }
+    }
+}
+
 /// The acceptor's state, except for the accepted vote and the promised ballot, which are in `Context`.
 #[derive(Debug)]
 pub(super) struct Acceptor {
@@ -43,7 +57,7 @@ pub(super) struct Acceptor {
     /// When this replica last acknowledged a vote of this configuration.
     acknowledged_at: Option<Instant>,
     /// When the last vote arrived, if its ballot was lower than the ballot that this replica had promised.
-    outranked_at: Option<Instant>,
+    stale_vote_at: Option<Instant>,
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     highest_seen: Ballot,
     cache: VoteCache,
@@ -54,7 +68,7 @@ pub(super) struct Acceptor {
     accept_messages: bool,
     /// The acknowledgements and promises that wait for the application's approval, keyed by the id of the
     /// question to the application.
-    questions: BTreeMap<QuestionId, PositiveAnswer>,
+    awaiting_approval: BTreeMap<QuestionId, PositiveAnswer>,
 }
 
 impl Acceptor {
@@ -62,12 +76,12 @@ impl Acceptor {
         Acceptor {
             received_at: None,
             acknowledged_at: None,
-            outranked_at: None,
+            stale_vote_at: None,
             highest_seen: Ballot::EMPTY,
             cache: VoteCache::new(max_cache_len),
             vote_payload: 0,
             accept_messages: true,
-            questions: BTreeMap::new(),
+            awaiting_approval: BTreeMap::new(),
         }
     }
 
@@ -100,8 +114,8 @@ impl Acceptor {
         header: &Header,
         sets_ballot: bool,
     ) -> bool {
-        let plausible = self.is_plausible(cx, header.ballot);
-        if !plausible && (sets_ballot || header.ballot.id > MAX_BALLOT_ID) {
+        let is_plausible = self.is_plausible(cx, header.ballot);
+        if header.ballot.id > MAX_BALLOT_ID || (sets_ballot && !is_plausible) {
             out.report(Report::AbsurdBallot(header.member));
             return false;
         }
@@ -109,8 +123,10 @@ impl Acceptor {
             out.report(Report::CannotEncode(header.member));
             return false;
         }
+
         let highest = cx.promised.id.max(self.highest_seen.id);
-        if plausible && (sets_ballot || header.ballot.id <= highest.saturating_add(HINT_MARGIN)) {
+        let is_small_step = header.ballot.id <= highest.saturating_add(HINT_MARGIN);
+        if is_plausible && (sets_ballot || is_small_step) {
             self.highest_seen = self.highest_seen.max(header.ballot);
         }
         true
@@ -133,9 +149,9 @@ impl Acceptor {
         ballot
     }
 
-    pub(super) fn cache_verified(&mut self, cx: &Context, vote: CachedVote, waits: bool) {
-        self.outranked_at = (vote.vote.ballot() < cx.promised).then_some(cx.now);
-        self.cache.push(vote, waits);
+    pub(super) fn cache_verified(&mut self, cx: &Context, cached: CachedVote, votes_must_wait: bool) {
+        self.stale_vote_at = if cached.vote.ballot() < cx.promised { Some(cx.now) } else { None };
+        self.cache.push(cached, votes_must_wait);
     }
 
     pub(super) fn take_cached_votes(&mut self) -> VecDeque<CachedVote> {
@@ -158,13 +174,12 @@ impl Acceptor {
         self.received_at = received_at;
     }
 
-    /// Replies to the newest accepted vote [PROTO-81]. Returns true if that vote announces that the primary
-    /// is stepping down, so that an election must follow [PROTO-84].
-    pub(super) fn answer_accepted(&mut self, cx: &Context, out: &mut Emitter, to: &Origin) -> bool {
+    /// Replies to the newest accepted vote [PROTO-81].
+    pub(super) fn answer_accepted(&mut self, cx: &Context, out: &mut Emitter, to: &Origin) -> AfterReply {
         let relinquish = cx.accepted.relinquish();
         if cx.accepted.ballot() < cx.promised {
             out.answer_not_accepted(cx, to, self.vote_payload);
-            return relinquish;
+            return AfterReply::for_vote(relinquish);
         }
         let answer = PositiveAnswer::Vote { to: *to, vote: cx.accepted.position(), relinquish };
         let cookie = cx.accepted.cookie().clone();
@@ -173,59 +188,54 @@ impl Acceptor {
     }
 
     /// Sends an acknowledgement or a promise once the application has approved it. The application approves
-    /// either through the `accept_messages` flag or by replying to `question` [PROTO-85]. Returns true if the
-    /// caller must start an election.
+    /// either through the `accept_messages` flag or by replying to `question` [PROTO-85].
     pub(super) fn answer_positively(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         answer: PositiveAnswer,
         question: Question,
-    ) -> bool {
+    ) -> AfterReply {
         if cx.settings.use_global_accept_flag {
-            return self.accept_messages && self.deliver(cx, out, answer);
+            return if self.accept_messages { self.deliver(cx, out, answer) } else { AfterReply::Continue };
         }
         let id = out.ask(question);
-        self.questions.insert(id, answer);
-        if self.questions.len() > cx.settings.limits.unapproved_answers {
-            self.questions.pop_first();
+        self.awaiting_approval.insert(id, answer);
+        if self.awaiting_approval.len() > cx.settings.limits.unapproved_answers {
+            self.awaiting_approval.pop_first();
         }
-        false
+        AfterReply::Continue
     }
 
     /// Handles the application's decision on whether to send an acknowledgement or a promise, and sends the
-    /// message if it is approved. Returns true if the caller must start an election.
+    /// message if it is approved.
     pub(super) fn on_consent(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         question: QuestionId,
-        consents: bool,
-    ) -> bool {
-        self.questions.remove(&question).is_some_and(|answer| consents && self.deliver(cx, out, answer))
+        is_approved: bool,
+    ) -> AfterReply {
+        match self.awaiting_approval.remove(&question) {
+            Some(answer) if is_approved => self.deliver(cx, out, answer),
+            Some(_) | None => AfterReply::Continue,
+        }
     }
 
     /// Sends an acknowledgement or a promise, unless it became stale while it awaited the application's
-    /// approval. Returns true if the acknowledged vote announces that the primary is stepping down, in which
-    /// case the caller must start an election.
-    fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> bool {
+    /// approval.
+    fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> AfterReply {
         match answer {
             PositiveAnswer::Vote { to, vote, relinquish } => {
                 // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The
                 // acknowledgement of a vote with a `Link` to its predecessor also covers the earlier
                 // votes [V7-13].
-                let current = cx.accepted.position();
-                let is_held = current == vote || (cx.accepted.is_linked() && current.ballot == vote.ballot);
+                let newest = cx.accepted.position();
+                let is_covered_by_link = cx.accepted.is_linked() && newest.ballot == vote.ballot;
+                let is_held = newest == vote || is_covered_by_link;
                 if is_held && cx.promised == vote.ballot {
-                    self.acknowledged_at = Some(cx.now);
-                    let header = Header { payload: self.vote_payload, ..cx.term_header() };
-                    let counts = cx.votes && !cx.waits_for_state();
-                    out.answer(
-                        cx,
-                        &to,
-                        if counts { Named::VoteAccepted(header) } else { Named::VoteLearned(header) },
-                    );
-                    return relinquish;
+                    self.send_acknowledgement(cx, out, &to);
+                    return AfterReply::for_vote(relinquish);
                 }
             }
             PositiveAnswer::Promise { to, prepare, newest } => {
@@ -238,34 +248,46 @@ impl Acceptor {
                 }
             }
         }
-        false
+        AfterReply::Continue
+    }
+
+    #[inline]
+    fn send_acknowledgement(&mut self, cx: &Context, out: &mut Emitter, to: &Origin) {
+        self.acknowledged_at = Some(cx.now);
+        let header = Header { payload: self.vote_payload, ..cx.term_header() };
+        let counts_for_majority = cx.is_voting && !cx.waits_for_state();
+        let reply =
+            if counts_for_majority { Named::VoteAccepted(header) } else { Named::VoteLearned(header) };
+        out.answer(cx, to, reply);
     }
 
     /// Returns true if the reply to a heartbeat may also acknowledge the primary's vote for `decree`. In that
     /// case, updates the time of the last acknowledgement.
     pub(super) fn renew_acknowledgement(&mut self, cx: &Context, decree: Decree) -> bool {
-        let holds = cx.accepted.position() == Position::new(decree, cx.promised)
-            && cx.log.all_durable()
-            && self.acknowledged_at.is_some()
-            && self.accept_messages
-            && !cx.waits_for_state();
-        if holds {
-            self.acknowledged_at = Some(cx.now);
+        let is_newest = cx.accepted.position() == Position::new(decree, cx.promised);
+        if !is_newest || !cx.log.all_durable() {
+            return false;
         }
-        holds
+        let may_acknowledge = self.accept_messages && !cx.waits_for_state();
+        // A heartbeat can only repeat an acknowledgement, because the application approves the first one.
+        if !may_acknowledge || self.acknowledged_at.is_none() {
+            return false;
+        }
+        self.acknowledged_at = Some(cx.now);
+        true
     }
 
     /// Returns the reason why this replica has not acknowledged a vote recently, or `None` if it acknowledges
     /// votes without delay.
-    pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
-        let is_recent = |at: Instant| now.since(at) < cx.lately();
-        if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {
+    pub(super) fn reason_for_no_acks(&self, cx: &Context, now: Instant) -> Option<Unready> {
+        let is_recent = |at: Instant| now.since(at) < cx.activity_window();
+        if cx.log.pending_since().is_some_and(|since| !is_recent(since)) {
             Some(Unready::LogHangs)
         } else if self.acknowledged_at.is_some_and(is_recent) {
             None
-        } else if self.outranked_at.is_some_and(is_recent) {
+        } else if self.stale_vote_at.is_some_and(is_recent) {
             Some(Unready::HigherPromise)
-        } else if !self.accept_messages || !self.questions.is_empty() {
+        } else if !self.accept_messages || !self.awaiting_approval.is_empty() {
             Some(Unready::NoConsent)
         } else {
             Some(Unready::NoVotes)
@@ -273,7 +295,7 @@ impl Acceptor {
     }
 
     /// This replica has accepted a vote of a primary within the last election delay.
-    pub(super) fn hears_a_primary(&self, cx: &Context) -> bool {
+    pub(super) fn has_recent_vote(&self, cx: &Context) -> bool {
         let recent = |at| cx.now.since(at) < cx.election_delay;
         cx.role == Role::Secondary && self.received_at.is_some_and(recent)
     }
@@ -284,7 +306,7 @@ impl Acceptor {
         self.received_at = None;
         self.acknowledged_at = None;
         self.cache.clear();
-        self.questions.clear();
+        self.awaiting_approval.clear();
     }
 }
 

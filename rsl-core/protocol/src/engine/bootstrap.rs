@@ -17,12 +17,12 @@ const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A call of Bootstrap that waits for the first primary.
 #[derive(Debug)]
-struct Call {
+struct PendingCall {
     members: Arc<MemberSet>,
     /// When the `Bootstrap` call times out.
-    until: Instant,
+    expires_at: Instant,
     /// When to resend the member list and check whether the bootstrap has succeeded.
-    next_at: Instant,
+    resend_at: Instant,
     token: BootstrapToken,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Bootstrapping {
     /// The driver is writing the checkpoint that persists the first member list.
     persisting: bool,
     /// The application's pending `Bootstrap` call, if any.
-    call: Option<Call>,
+    call: Option<PendingCall>,
 }
 
 impl Bootstrapping {
@@ -54,8 +54,8 @@ impl Bootstrapping {
         if let Some(earlier) = self.call.take() {
             out.end_bootstrap(earlier.token, BootstrapResult::Failed);
         }
-        let until = cx.now + timeout;
-        self.call = Some(Call { members, until, next_at: cx.now, token });
+        let expires_at = cx.now + timeout;
+        self.call = Some(PendingCall { members, expires_at, resend_at: cx.now, token });
     }
 
     /// Handles a peer's `Bootstrap` message [PROTO-164]. The message is ignored unless `remote_bootstrap` is
@@ -84,14 +84,13 @@ impl Bootstrapping {
         if !members.contains(cx.settings.member) {
             return Err(BootstrapResult::Failed);
         }
-        let earlier = match &self.staged {
-            Some(staged) => Some(staged),
-            None => Some(&cx.configuration.members).filter(|members| !members.nodes.is_empty()),
-        };
-        if earlier.is_some_and(|earlier| !is_same_set(earlier, members)) {
+        let known = self.staged.as_ref().unwrap_or(&cx.configuration.members);
+        if !known.nodes.is_empty() && !is_same_set(known, members) {
             return Err(BootstrapResult::Failed);
         }
-        self.staged.get_or_insert_with(|| members.clone());
+        if self.staged.is_none() {
+            self.staged = Some(members.clone());
+        }
         Ok(())
     }
 
@@ -119,8 +118,8 @@ impl Bootstrapping {
     }
 
     pub(super) fn wants_members_persisted(&self, cx: &Context) -> bool {
-        let unknown = cx.configuration.members.nodes.is_empty();
-        unknown && self.staged.is_some() && !self.persisting
+        let has_no_members = cx.configuration.members.nodes.is_empty();
+        has_no_members && self.staged.is_some() && !self.persisting
     }
 
     /// Handles the result of writing checkpoint 0. On success, returns the initial configuration and the
@@ -151,11 +150,11 @@ impl Bootstrapping {
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         let bootstrapped = is_bootstrapped(cx);
         let Some(call) = &mut self.call else { return };
-        if cx.now < call.next_at {
+        if cx.now < call.resend_at {
             return;
         }
-        call.next_at = cx.now + BOOTSTRAP_INTERVAL;
-        if bootstrapped || cx.now >= call.until {
+        call.resend_at = cx.now + BOOTSTRAP_INTERVAL;
+        if bootstrapped || cx.now >= call.expires_at {
             let result = if bootstrapped { BootstrapResult::Success } else { BootstrapResult::Failed };
             if let Some(call) = self.call.take() {
                 out.end_bootstrap(call.token, result);
@@ -169,7 +168,7 @@ impl Bootstrapping {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.call.as_ref().map(|call| call.next_at)
+        self.call.as_ref().map(|call| call.resend_at)
     }
 
     /// Fails the pending `Bootstrap` call, if there is one.

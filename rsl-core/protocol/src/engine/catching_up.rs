@@ -10,22 +10,23 @@ use super::core::Engine;
 use super::effect::{Apply, Effect, FetchId, StopReason};
 use super::input::{FetchOutcome, Origin, SaveOutcome};
 use super::leadership::Reason;
-use super::learner::{Learned, RoundOutcome, Sequel, Source};
+use super::learner::{FetchEnd, Learned, Retry, RoundOutcome, Source};
+use super::reconfiguring::DecisionSource;
 use super::recovered::CheckpointInfo;
 use super::report::Report;
 use super::window::Place;
 use crate::format::Record;
 use crate::types::{Decree, RareBranch};
-use crate::wire::StatusResponse;
+use crate::wire::{StatusResponse, Vote};
 
 impl Engine {
     /// Handles a status answer [XFER-9].
     pub(super) fn on_status_response(&mut self, from: &Origin, response: StatusResponse) {
         let header = response.header;
         let Some(peer) = self.cx.peers.get(&header.member) else { return };
-        let learn = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
-        self.checkpoints.copy_wanted_checkpoint(&self.cx, &mut self.out, learn, &response.log);
-        let source = Source { member: header.member, learn, log: response.log };
+        let learn_address = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
+        self.checkpoints.copy_wanted_checkpoint(&self.cx, &mut self.out, learn_address, &response.log);
+        let source = Source { member: header.member, learn_address, log: response.log };
         let current = self.cx.accepted.position();
         // The answer is stale if this replica has accepted another vote since it asked.
         if !response.query.is_same(&current) {
@@ -35,17 +36,18 @@ impl Engine {
             Role::Primary | Role::Inactive => {}
             Role::Secondary | Role::Preparing => {
                 // If the member is exactly one decree ahead, fetch that vote without a status round.
-                let next = header.decree.follows(current.decree) && header.ballot >= current.ballot;
-                let believed = self.claims.may_act_on(&self.cx, header.member, Subject::Position)
+                let is_one_ahead = header.decree.follows(current.decree) && header.ballot >= current.ballot;
+                let is_trusted = self.claims.may_act_on(&self.cx, header.member, Subject::Position)
                     && !self.learner.avoids(&self.cx, header.member);
-                if next && believed && self.acceptor.cache().is_empty() && !self.learner.is_busy() {
+                let is_idle = self.acceptor.cache().is_empty() && !self.learner.is_busy();
+                if is_one_ahead && is_trusted && is_idle {
                     let claim = Claim::Position(self.cx.newest_in(&header).position);
                     self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Position, claim);
                     self.start_learning(source);
                 }
             }
             Role::Initializing => {
-                self.learner.note_answer(&self.cx, learn, &response);
+                self.learner.note_answer(&self.cx, learn_address, &response);
                 let newest = self.cx.newest_in(&header);
                 // An inactive member does not count as ahead. It may have stopped because it diverged from
                 // the majority, and it then lets nobody fetch its log.
@@ -60,43 +62,46 @@ impl Engine {
     /// Acts on the status round once a majority has replied. The replica catches up from a member that is
     /// ahead, or else considers standing for election [XFER-10].
     pub(super) fn decide_round(&mut self) {
-        match self.learner.judge_round(
+        let outcome = self.learner.judge_round(
             &self.cx,
             &mut self.out,
             &mut self.prng,
             &mut self.claims,
             &self.window,
             self.acceptor.cache().first_decree(),
-        ) {
+        );
+        match outcome {
             RoundOutcome::Undecided => {}
             RoundOutcome::FetchVotes(source, decree) => {
                 self.leadership.suspend_rounds();
                 self.learner.learn_from(&self.cx, &mut self.out, &self.acceptor, source, decree);
             }
             RoundOutcome::CopyState(source) => self.copy_state(source),
-            // There is nothing to fetch. The remaining arms decide whether an election may follow now.
-            RoundOutcome::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
-            RoundOutcome::UpToDate { .. } if self.awaits_non_voter() => {}
-            RoundOutcome::UpToDate { .. } if self.admission.asks_non_voters(&self.cx) => {
-                self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
-                self.consider_candidacy();
-            }
-            // Do nothing until the next round of status queries, because a primary is active and a member
-            // reports that it is ahead.
-            RoundOutcome::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
-            RoundOutcome::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
-                RareBranch::AwaitedDisks.reached();
-                self.leadership.hasten_round(&self.cx, waited);
-            }
-            RoundOutcome::UpToDate { .. } => {
-                self.leadership.set_timer(
-                    &self.cx,
-                    &self.subscription,
-                    Reason::StatusRound { age: self.learner.youngest_vote() },
-                );
-                self.consider_candidacy();
-            }
+            RoundOutcome::UpToDate { primary_is_active } => self.on_up_to_date(primary_is_active),
         }
+    }
+
+    /// Decides whether an election may follow a status round that has found nothing to fetch.
+    fn on_up_to_date(&mut self, primary_is_active: bool) {
+        if self.must_relearn() || self.leadership.awaits_application() || self.awaits_non_voter() {
+            return;
+        }
+        if self.admission.asks_non_voters(&self.cx) {
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
+            return self.consider_candidacy();
+        }
+        if primary_is_active && !self.leadership.election_is_due(&self.cx) {
+            // A member reports that it is ahead, so wait for the next status round.
+            return;
+        }
+        if let Some(waited) = self.wait_for_votes_in_flight() {
+            RareBranch::AwaitedDisks.reached();
+            return self.leadership.hasten_round(&self.cx, waited);
+        }
+
+        let age = self.learner.newest_vote_age();
+        self.leadership.set_timer(&self.cx, &self.subscription, Reason::StatusRound { age });
+        self.consider_candidacy();
     }
 
     /// Returns how long this replica has waited for the votes that are missing before its first cached vote,
@@ -104,16 +109,21 @@ impl Engine {
     /// only votes that they have persisted. An election ends the wait [PROTO-79].
     fn wait_for_votes_in_flight(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
-        let waited = self.cx.now.since(first.at);
-        let is_gap = first.vote.is_linked() && self.window.place_of(&self.cx, &first.vote) == Place::Later;
-        let is_led = !self.leadership.election_is_due(&self.cx) && !self.leadership.has_rival(&self.cx);
-        (is_gap && is_led && waited < self.cx.majority_timeout()).then_some(waited)
+        let follows_gap =
+            first.vote.is_linked() && self.window.place_of(&self.cx, &first.vote) == Place::Later;
+        let election_is_near =
+            self.leadership.election_is_due(&self.cx) || self.leadership.has_rival(&self.cx);
+        if !follows_gap || election_is_near {
+            return None;
+        }
+        let waited = self.cx.now.since(first.received_at);
+        if waited < self.cx.majority_timeout() { Some(waited) } else { None }
     }
 
     /// Copies a checkpoint that replaces the state of this replica [XFER-24].
     pub(super) fn copy_state(&mut self, source: Source) {
-        let own = self.checkpoints.current().0;
-        if own > Decree::ZERO && self.cx.accepted.decree().follows(own) {
+        let checkpoint = self.checkpoints.newest_decree();
+        if checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint) {
             self.out.report(Report::CopiesAgain);
         }
         self.learner.start_copy(&self.cx, &mut self.out, source);
@@ -144,19 +154,19 @@ impl Engine {
                 Learned::Continue => {}
                 Learned::Done => {
                     self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(true, false);
+                    self.end_learning(FetchEnd::CaughtUp);
                 }
                 Learned::Unproved => {
                     RareBranch::LearnedOverCheckpoint.reached();
                     self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(false, true);
+                    self.end_learning(FetchEnd::NoUsableRecords);
                 }
                 Learned::Failed(why) => {
                     if let Some(left_out) = self.out.may_warn(&self.cx, why, Ipv4Addr::UNSPECIFIED) {
                         tracing::warn!(why, left_out, "learning ends");
                     }
                     self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(false, false);
+                    self.end_learning(FetchEnd::Incomplete);
                 }
             }
         }
@@ -175,44 +185,46 @@ impl Engine {
                 Learned::Continue
             }
             Record::Decision(header) => {
-                self.on_decision(&header, false);
+                self.on_decision(&header, DecisionSource::FetchedLog);
                 self.learner.note_decision(&self.cx);
                 Learned::Continue
             }
-            Record::Vote(vote) => {
-                let decree = vote.decree();
-                match self.learner.take_vote(&self.cx, &self.window, vote) {
-                    Ok(taken) if taken.is_empty() => Learned::Continue,
-                    Ok(taken) => {
-                        for vote in taken {
-                            self.accept(vote, None);
-                        }
-                        // If the local log may be incomplete, this replica may not accept the cached votes
-                        // yet. So keep fetching.
-                        if self.must_relearn() {
-                            Learned::Continue
-                        } else if self.acceptor.cache().is_empty()
-                            && self.forwarder.awaits_place(&self.cx, &self.subscription)
-                        {
-                            // The fetch has overtaken the primary's messages. Further votes would commit this
-                            // one before the replica knows which of its requests to answer [V7-37].
-                            Learned::Done
-                        } else {
-                            self.learner.learned(&self.acceptor, decree)
-                        }
-                    }
-                    Err(end) => end,
-                }
-            }
+            Record::Vote(vote) => self.learn_vote(vote),
         }
+    }
+
+    fn learn_vote(&mut self, fetched: Vote) -> Learned {
+        let decree = fetched.decree();
+        let votes = match self.learner.take_vote(&self.cx, &self.window, fetched) {
+            Ok(votes) if votes.is_empty() => return Learned::Continue,
+            Ok(votes) => votes,
+            Err(outcome) => return outcome,
+        };
+        for vote in votes {
+            self.accept(vote, None);
+        }
+
+        // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep
+        // fetching.
+        if self.must_relearn() {
+            return Learned::Continue;
+        }
+        if self.acceptor.cache().is_empty() && self.forwarder.awaits_place(&self.cx, &self.subscription) {
+            // The fetch has overtaken the primary's messages. Further votes would commit this one before the
+            // replica knows which of its requests to answer [V7-37].
+            return Learned::Done;
+        }
+        self.learner.learned(&self.acceptor, decree)
     }
 
     /// Handles the end of a fetch of votes, of a checkpoint that replaces this replica's state, or of a
     /// checkpoint that a primary copies in the background.
     pub(super) fn on_fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {
         if self.learner.fetches_votes(fetch) {
-            let empty = matches!(outcome, FetchOutcome::VotesEnded { empty: true });
-            return self.end_learning(false, empty);
+            return self.end_learning(match outcome {
+                FetchOutcome::VotesEnded { empty: true } => FetchEnd::NoUsableRecords,
+                _ => FetchEnd::Incomplete,
+            });
         }
         if self.learner.end_copy(&self.cx, &mut self.out, &mut self.claims, fetch, outcome) {
             if let FetchOutcome::CheckpointCopied { decree, .. } = outcome {
@@ -227,19 +239,19 @@ impl Engine {
         }
     }
 
-    /// Decides what to do after a fetch of votes has ended. `caught_up` means that the fetch has reached its
-    /// goal, and `empty` that the source had no usable records. Reaching the end of the stream is not an
-    /// error, and starts another round of status queries [XFER-11] [XFER-15].
-    fn end_learning(&mut self, caught_up: bool, empty: bool) {
-        let Some(sequel) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, empty) else {
+    /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error,
+    /// and starts another round of status queries [XFER-11] [XFER-15].
+    fn end_learning(&mut self, end: FetchEnd) {
+        let Some(retry) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, end) else {
             return;
         };
+        let caught_up = end == FetchEnd::CaughtUp;
         if self.cx.role == Role::Inactive || !self.cx.is_member() {
             // The learned records have removed this replica from the set [HARD-340].
             self.deactivate();
         } else if caught_up && !self.must_relearn() {
             self.become_secondary();
-        } else if caught_up || matches!(sequel, Sequel::NewRound) {
+        } else if caught_up || matches!(retry, Retry::NewRound) {
             self.initialize();
         } else {
             self.try_another_source();

@@ -8,8 +8,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, mem};
 
 use super::acceptor::can_outbid;
 use super::context::{Context, Role};
@@ -18,9 +18,9 @@ use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, Position};
 
 /// The lower bound of the initial backoff. During a backoff, a member's reports are ignored.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// How long a wrong report is remembered, as a multiple of the initial backoff.
-const MEMORY: u32 = 64;
+const REMEMBERED_BACKOFFS: u32 = 64;
 /// The operator is informed once this many reports from one member have proved wrong.
 const REPORT_AFTER: u32 = 4;
 /// How long a primary or candidate waits for a majority to reply after a member has reported it as stale.
@@ -79,11 +79,18 @@ pub(super) enum Subject {
 #[derive(Clone, Copy, Debug)]
 struct Backoff {
     /// The number of consecutive backoffs.
-    times: u32,
+    count: u32,
     /// The duration of the latest backoff.
-    pause: Duration,
+    duration: Duration,
     /// The member's reports are ignored until this time.
     until: Instant,
+}
+
+/// A member's first report that this primary or candidate is stale.
+#[derive(Clone, Copy, Debug)]
+struct Objection {
+    received_at: Instant,
+    claim: Claim,
 }
 
 /// Members' reports that turned out to be wrong, and reports that are not confirmed yet.
@@ -91,10 +98,9 @@ struct Backoff {
 pub(super) struct Claims {
     /// The backoff for each member and topic. The member's reports on that topic are ignored until the
     /// backoff ends.
-    ignored: BTreeMap<(MemberId, Subject), Backoff>,
-    /// The members that have reported this primary or candidate as stale, each with the time and contents of
-    /// its first such report.
-    objections: BTreeMap<MemberId, (Instant, Claim)>,
+    backoffs: BTreeMap<(MemberId, Subject), Backoff>,
+    /// The members that have reported this primary or candidate as stale.
+    objections: BTreeMap<MemberId, Objection>,
     /// The number of JoinRequests sent to each member in this configuration.
     join_requests: BTreeMap<MemberId, u32>,
 }
@@ -102,7 +108,7 @@ pub(super) struct Claims {
 impl Claims {
     /// Forgets reports about the previous configuration.
     pub(super) fn configuration_changed(&mut self) {
-        self.ignored.retain(|(_, subject), _| {
+        self.backoffs.retain(|(_, subject), _| {
             !matches!(subject, Subject::Configuration | Subject::UnansweredJoin | Subject::Defunct)
         });
         self.join_requests.clear();
@@ -117,15 +123,20 @@ impl Claims {
 
     /// Whether the engine may act on a report of this member.
     pub(super) fn may_act_on(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
-        self.ignored.get(&(member, subject)).is_none_or(|backoff| cx.now >= backoff.until)
+        self.backoffs.get(&(member, subject)).is_none_or(|backoff| cx.now >= backoff.until)
     }
 
     /// Returns true if the engine recently acted on a report from `member` about `subject`, and that report
     /// proved wrong.
     pub(super) fn claimed_wrongly(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
-        let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MEMORY;
-        let known = self.ignored.get(&(member, subject));
-        known.is_some_and(|backoff| cx.now.since(backoff.until) < forgotten)
+        self.remembered_backoff(cx, member, subject).is_some()
+    }
+
+    /// The latest backoff for `member` and `subject`, unless it ended so long ago that it is forgotten.
+    fn remembered_backoff(&self, cx: &Context, member: MemberId, subject: Subject) -> Option<Backoff> {
+        let backoff = *self.backoffs.get(&(member, subject))?;
+        let memory = initial_backoff(cx) * REMEMBERED_BACKOFFS;
+        if cx.now.since(backoff.until) < memory { Some(backoff) } else { None }
     }
 
     /// Starts an exponential backoff, during which reports from `member` about `subject` are ignored. Called
@@ -138,27 +149,28 @@ impl Claims {
         subject: Subject,
         claim: Claim,
     ) {
-        let first = cx.settings.initialize_retry_interval.max(MIN_PAUSE);
-        let known = self.ignored.get(&(member, subject));
-        let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MEMORY);
-        let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
+        let (count, duration) = match self.remembered_backoff(cx, member, subject) {
+            Some(previous) => (previous.count.saturating_add(1), previous.duration * 2),
+            None => (1, initial_backoff(cx)),
+        };
         // Cap the backoff, so that the set recovers quickly if the report was correct and only a connection
         // failed.
-        let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
+        let duration = duration.min(cx.election_delay);
+
         let key = (member, subject);
         let is_member = |(other, _)| cx.peers.contains_key(&other);
-        cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
-        self.ignored.insert(key, Backoff { times, pause, until: cx.now + pause });
+        cx.settings.limits.make_room(&mut self.backoffs, key, is_member, |backoff| backoff.until);
+        self.backoffs.insert(key, Backoff { count, duration, until: cx.now + duration });
         // Do not alert the operator to refused votes or Prepares. They are normal while several candidates
         // compete.
-        if times >= REPORT_AFTER && subject != Subject::Refusal {
+        if count >= REPORT_AFTER && subject != Subject::Refusal {
             out.report(Report::Unproved { member, claim });
         }
     }
 
     /// Stops ignoring the reports of `member` about `subject`, because one has proved correct.
     pub(super) fn end_back_off(&mut self, member: MemberId, subject: Subject) {
-        self.ignored.remove(&(member, subject));
+        self.backoffs.remove(&(member, subject));
     }
 
     /// Returns true if this replica may send a JoinRequest to `member`, which reports a later configuration.
@@ -173,12 +185,12 @@ impl Claims {
         if cx.configuration.number == 0 {
             return true;
         }
-        if ![Subject::Configuration, Subject::UnansweredJoin]
-            .iter()
-            .all(|subject| self.may_act_on(cx, member, *subject))
-        {
+        let is_trusted = self.may_act_on(cx, member, Subject::Configuration)
+            && self.may_act_on(cx, member, Subject::UnansweredJoin);
+        if !is_trusted {
             return false;
         }
+
         let is_member = |other| cx.peers.contains_key(&other);
         cx.settings.limits.make_room(&mut self.join_requests, member, is_member, |requests| *requests);
         let requests = self.join_requests.entry(member).or_insert(0);
@@ -200,8 +212,10 @@ impl Claims {
         let is_member = |other| cx.peers.contains_key(&other);
         // If the table is full, evict the newest report. The oldest report must stay, because its time
         // determines how long a candidate waits.
-        cx.settings.limits.make_room(&mut self.objections, member, is_member, |(since, _)| Reverse(*since));
-        self.objections.entry(member).or_insert((cx.now, claim));
+        let worth = |objection: &Objection| Reverse(objection.received_at);
+        cx.settings.limits.make_room(&mut self.objections, member, is_member, worth);
+        self.objections.entry(member).or_insert(Objection { received_at: cx.now, claim });
+
         let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();
         cx.voting_peers - objecting < cx.others_needed()
     }
@@ -209,31 +223,32 @@ impl Claims {
     /// Returns true if a member has reported this primary or candidate as stale, and the wait for a majority
     /// has timed out. `proposed_at` is when the primary proposed its oldest vote in flight.
     pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
-        let first = self.objections.values().map(|(since, _)| *since).min();
+        let Some(first_objection_at) = self.objections.values().map(|objection| objection.received_at).min()
+        else {
+            return false;
+        };
         let asked_at = match cx.role {
-            Role::Primary => first.and(proposed_at),
-            Role::Preparing => first,
+            Role::Primary => proposed_at,
+            Role::Preparing => Some(first_objection_at),
             Role::Inactive | Role::Secondary | Role::Initializing => None,
         };
-        let limit = if cx.settings.fast_failover {
+        let timeout = if cx.settings.fast_failover {
             cx.election_delay.min(OBJECTION_TIMEOUT)
         } else {
             OBJECTION_TIMEOUT
         };
-        asked_at.is_some_and(|at| cx.now.since(at) >= limit)
+        asked_at.is_some_and(|at| cx.now.since(at) >= timeout)
     }
 
-    /// Discards the objections (reports that this primary is stale) received up to `at`. A majority has
-    /// disproved them by accepting a vote proposed at that time.
-    pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, at: Instant) {
+    /// Discards the objections that were received up to `proposed_at`. A majority has disproved them by
+    /// accepting a vote proposed at that time.
+    pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, proposed_at: Instant) {
         if self.objections.is_empty() {
             return;
         }
-        let (refuted, open) =
-            mem::take(&mut self.objections).into_iter().partition(|(_, (since, _))| *since <= at);
-        self.objections = open;
-        let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
-        for (member, (_, claim)) in refuted {
+        let refuted = self.objections.extract_if(.., |_, objection| objection.received_at <= proposed_at);
+        let refuted: Vec<(MemberId, Objection)> = refuted.collect();
+        for (member, Objection { claim, .. }) in refuted {
             match claim {
                 // Do not penalize the member. It may really have promised a higher ballot, which would
                 // justify its refusal.
@@ -246,4 +261,8 @@ impl Claims {
             self.back_off(cx, out, member, Subject::Refusal, claim);
         }
     }
+}
+
+fn initial_backoff(cx: &Context) -> Duration {
+    cx.settings.initialize_retry_interval.max(MIN_BACKOFF)
 }

@@ -23,10 +23,14 @@ impl Engine {
     /// [deadline](Self::deadline).
     #[must_use]
     pub fn concern(&self, event: &Event) -> Concern {
-        let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
-        let follows = self.cx.role == Role::Secondary;
+        let is_serving_primary = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
+        let is_secondary = self.cx.role == Role::Secondary;
+        let is_steady = is_serving_primary || is_secondary;
+        if self.cx.stopped || !is_steady {
+            return Concern::Everything;
+        }
+
         match event {
-            _ if self.cx.stopped || !(leads || follows) => Concern::Everything,
             Event::Appended { .. }
                 if self.has_log_backlog() || self.checkpoints.save_is_due(&self.cx, &self.subscription) =>
             {
@@ -34,17 +38,19 @@ impl Engine {
             }
             // This event needs only bookkeeping. On a secondary, the outbox sends the acknowledgement by
             // itself. A primary is still waiting for the other members' acknowledgements.
-            Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
+            Event::Appended { .. } if is_secondary || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
             // This primary's execution hangs, and the acknowledgement may show that another member could take
             // over.
-            Event::Message { message: Message::VoteAccepted(_), .. } if self.pace.stands_still(&self.cx) => {
+            Event::Message { message: Message::VoteAccepted(_), .. }
+                if self.pace.own_execution_is_stuck(&self.cx) =>
+            {
                 Concern::Everything
             }
             // A late acknowledgement of a vote that is already committed.
             Event::Message { message: Message::VoteAccepted(ack), .. }
-                if leads && ack.ballot == self.cx.promised && ack.decree == self.cx.passed =>
+                if is_serving_primary && ack.ballot == self.cx.promised && ack.decree == self.cx.passed =>
             {
                 Concern::Bookkeeping
             }
@@ -54,7 +60,8 @@ impl Engine {
                 // Only a primary takes the fast path for this message. A secondary may learn from the message
                 // that its newest vote is chosen, and then needs a full call of the engine.
                 Kind::ReadIndexResponse
-                    if leads && message.header().configuration == self.cx.configuration.number =>
+                    if is_serving_primary
+                        && message.header().configuration == self.cx.configuration.number =>
                 {
                     Concern::Reads
                 }

@@ -65,8 +65,8 @@ pub trait Consensus: Sized + Send {
         core.restore_votes(options.votes);
         core.restore_progress(options.progress);
         if let Some(limit) = options.majority_timeout {
-core.set_majority_timeout(limit);
-}
+            core.set_majority_timeout(limit);
+        }
         core.step_down_in_place(options.steps_down_in_place);
         core
     }

@@ -22,7 +22,7 @@ pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const SHORT_VOTE: usize = 16 << 10;
 
 /// The shortest time between two heartbeats.
-pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
+pub(super) const MIN_HEARTBEAT_PERIOD: Duration = Duration::from_millis(1);
 
 /// Members that lose their primary at the same moment start their elections one after another, this far
 /// apart.
@@ -57,9 +57,9 @@ pub enum Role {
 pub(super) struct Peer {
     pub(super) node: Node,
     /// Whether the peer counts for majorities.
-    pub(super) votes: bool,
+    pub(super) is_voting: bool,
     /// When a long message to or from the peer last made progress.
-    pub(super) moved_at: Option<Instant>,
+    pub(super) long_message_progress_at: Option<Instant>,
     /// The state of the connection to the peer, as the driver last reported it.
     pub(super) link: Option<PeerLink>,
     /// The peer's last acknowledgement. It is recorded only while this replica is primary.
@@ -68,7 +68,13 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn new(node: &Node) -> Peer {
-        Peer { node: node.clone(), votes: node.is_voting(), moved_at: None, link: None, vote: None }
+        Peer {
+            node: node.clone(),
+            is_voting: node.is_voting(),
+            long_message_progress_at: None,
+            link: None,
+            vote: None,
+        }
     }
 
     /// The address that the peer's messages come from: the one that its host name resolves to, or else the
@@ -106,7 +112,7 @@ pub(super) struct Context {
     pub(super) stopped: bool,
     /// This replica has diverged: the requests that it executed differ from those of a majority. It stays
     /// inactive.
-    pub(super) differs: bool,
+    pub(super) has_diverged: bool,
     /// What this replica does at present.
     pub(super) role: Role,
     /// The protocol version of the messages that this replica sends. Never falls while the process
@@ -124,7 +130,7 @@ pub(super) struct Context {
     /// The other members of `configuration`.
     pub(super) peers: MemberMap<Peer>,
     /// Whether this replica is a voting member of `configuration`.
-    pub(super) votes: bool,
+    pub(super) is_voting: bool,
     /// The number of peers that vote.
     pub(super) voting_peers: usize,
     /// Set if the application's state on disk is older than the checkpoint requires. This replica's
@@ -162,32 +168,32 @@ impl Context {
 
     /// Returns true if this replica is a member and has not diverged, so that it may leave the Inactive role.
     pub(super) fn may_participate(&self) -> bool {
-        self.is_member() && !self.differs
+        self.is_member() && !self.has_diverged
     }
 
     /// The size of a majority of the voting members.
     pub(super) fn quorum(&self) -> usize {
-        (self.voting_peers + usize::from(self.votes)) / 2 + 1
+        (self.voting_peers + usize::from(self.is_voting)) / 2 + 1
     }
 
     /// Returns the number of voting peers that this replica needs for a majority.
     pub(super) fn others_needed(&self) -> usize {
-        self.quorum() - usize::from(self.votes)
+        self.quorum() - usize::from(self.is_voting)
     }
 
     /// This replica is the only voting member.
     pub(super) const fn decides_alone(&self) -> bool {
-        self.votes && self.voting_peers == 0
+        self.is_voting && self.voting_peers == 0
     }
 
     /// The peers that vote.
     pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.peers.iter().filter(|(_, peer)| peer.votes).map(|(member, _)| *member)
+        self.peers.iter().filter(|(_, peer)| peer.is_voting).map(|(member, _)| *member)
     }
 
     /// Whether this is a peer that votes.
     pub(super) fn is_voter(&self, member: MemberId) -> bool {
-        self.peers.get(&member).is_some_and(|peer| peer.votes)
+        self.peers.get(&member).is_some_and(|peer| peer.is_voting)
     }
 
     /// Returns true if `member` is a peer and the message came from that peer's IP address.
@@ -202,10 +208,10 @@ impl Context {
         before.into_iter().chain([me]).chain(after)
     }
 
-    /// Whether this primary has received an acknowledgement from `member` lately.
-    pub(super) fn follows(&self, member: MemberId) -> bool {
+    /// Whether this primary has received an acknowledgement from `member` within the activity window.
+    pub(super) fn has_recent_ack(&self, member: MemberId) -> bool {
         let vote = self.peers.get(&member).and_then(|peer| peer.vote);
-        vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
+        vote.is_some_and(|vote| self.now.since(vote.at) < self.activity_window())
     }
 
     /// Records the highest decree that `member` has acknowledged to this primary, together with the member's
@@ -214,8 +220,9 @@ impl Context {
         if let Some(peer) = self.peers.get_mut(&member) {
             // Cap the decree at this primary's newest vote, because the peer cannot have accepted a vote that
             // was never proposed.
-            let decree = peer.vote.unwrap_or_default().decree.max(decree.min(self.accepted.decree()));
-            peer.vote = Some(PeerVote { at: self.now, decree, payload });
+            let acknowledged = decree.min(self.accepted.decree());
+            let previous = peer.vote.unwrap_or_default().decree;
+            peer.vote = Some(PeerVote { at: self.now, decree: previous.max(acknowledged), payload });
         }
     }
 
@@ -246,13 +253,13 @@ impl Context {
         let AcceptorState { newest: Newest { position, is_linked }, configuration, .. } =
             self.durable_acceptor_state();
         // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
-        let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
+        let implied_commit = if is_linked { Decree::ZERO } else { position.decree.previous() };
         // `Reach::rank` needs the member list to convert a ballot into a number. That list is unknown for an
         // earlier configuration, so use 0 in that case. A number that is too low is safe, because it causes
         // no false report of data loss.
         let is_current = configuration == self.configuration.number;
         Reach {
-            committed: self.passed.max(proved).min(position.decree),
+            committed: self.passed.max(implied_commit).min(position.decree),
             newest: position.decree,
             ballot: if is_current { Reach::rank(position.ballot, &self.configuration.members) } else { 0 },
         }
@@ -261,7 +268,7 @@ impl Context {
     /// Whether the oldest pending log record has waited too long for the disk. If so, the replica should
     /// start nothing that needs the log.
     pub(super) fn log_hangs(&self) -> bool {
-        self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
+        self.log.pending_since().is_some_and(|since| self.now.since(since) >= LOG_HANG_TIME)
     }
 
     pub(super) fn execution_is_idle(&self) -> bool {
@@ -269,7 +276,7 @@ impl Context {
     }
 
     /// Returns how long a member counts as active after its last acknowledgement.
-    pub(super) fn lately(&self) -> Duration {
+    pub(super) fn activity_window(&self) -> Duration {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
 
@@ -283,15 +290,19 @@ impl Context {
     /// Returns the interval between `Heartbeat` messages. This differs from the setting `heartbeat_interval`,
     /// which is the interval between empty votes.
     pub(super) fn heartbeat_period(&self) -> Duration {
-        let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
-        self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(SHORTEST_PERIOD)
+        let mut period = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
+        if let Some(lease) = self.settings.read_lease {
+            period = period.min(lease / 4);
+        }
+        period.max(MIN_HEARTBEAT_PERIOD)
     }
 
     /// Returns how long this replica delays its election after the member `lost` is gone. Voters with lower
     /// ids get shorter delays.
     pub(super) fn stagger(&self, lost: MemberId) -> Duration {
-        let before = self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
-        (STAGGER * u32::try_from(before).unwrap_or(u32::MAX)).min(self.election_delay)
+        let lower_ids =
+            self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
+        (STAGGER * u32::try_from(lower_ids).unwrap_or(u32::MAX)).min(self.election_delay)
     }
 
     /// Whether the current protocol version can encode this member id in an answer [HARD-13].
@@ -322,16 +333,19 @@ impl Context {
             return header;
         }
         let ballot = newest.position.ballot;
-        header.with_linked_ballot(ballot.id, self.members().position(|member| member == ballot.member))
+        let owner_index = self.members().position(|member| member == ballot.member);
+        header.with_linked_ballot(ballot.id, owner_index)
     }
 
     /// Extracts the sender's newest vote from the header of a Prepare or StatusResponse.
     pub(super) fn newest_in(&self, header: &Header) -> Newest {
-        match header.linked_ballot().and_then(|(id, owner)| Some(Ballot::new(id, self.members().nth(owner)?)))
+        if let Some((ballot_id, owner_index)) = header.linked_ballot()
+            && let Some(owner) = self.members().nth(owner_index)
         {
-            Some(ballot) => Newest { position: Position::new(header.decree, ballot), is_linked: true },
-            None => Newest { position: header.position(), is_linked: false },
+            let ballot = Ballot::new(ballot_id, owner);
+            return Newest { position: Position::new(header.decree, ballot), is_linked: true };
         }
+        Newest { position: header.position(), is_linked: false }
     }
 
     /// Builds an empty placeholder vote for the first decree of a configuration. The first primary's proposal

@@ -70,6 +70,7 @@ impl Engine {
     #[must_use]
     pub fn open(settings: Parameters, restart: Restart, seed: u64, now: Instant) -> Engine {
         let Restart { recovered: mut disk, votes, progress, lacks_state } = restart;
+        // A separate generator draws the id of this run, which has 56 bits and is never 0.
         let run = (Prng::new(!seed).next_u64() >> 8).max(1);
         let admission = Admission::recover(&mut disk, run, now);
         assert!(
@@ -111,13 +112,13 @@ impl Engine {
                 run,
                 now,
                 stopped: false,
-                differs: false,
+                has_diverged: false,
                 role: Role::Inactive,
                 accepted: disk.accepted,
                 promised: disk.promised,
                 configuration: disk.voting_configuration,
                 peers: MemberMap::default(),
-                votes: false,
+                is_voting: false,
                 voting_peers: 0,
                 lacks_state,
                 counts_without_state: false,

@@ -9,9 +9,8 @@ use super::claims::Claim;
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{Destination, QuestionId};
-use super::handover::Cause;
+use super::handover::{Cause, HandoverRequest};
 use super::heartbeats::Heartbeats;
-use super::input::Origin;
 use super::leadership::Reason;
 use super::pace::Pace;
 use super::proposer::Proposal;
@@ -23,7 +22,7 @@ use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
 impl Engine {
     /// Activates an inactive replica if it is a member of the current configuration [PROTO-59] [PROTO-162].
     pub(super) fn enter_configuration(&mut self) {
-        if self.cx.role != Role::Inactive || self.cx.stopped || self.cx.differs {
+        if self.cx.role != Role::Inactive || self.cx.stopped || self.cx.has_diverged {
             return;
         }
         self.bootstrap.persist_members(&self.cx, &mut self.out);
@@ -68,17 +67,22 @@ impl Engine {
     /// may have lost entries that non-voting members still hold, because its own files may not reveal such a
     /// loss.
     fn asks_others(&self) -> bool {
-        !self.cx.peers.is_empty()
-            && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
+        if self.cx.peers.is_empty() {
+            return false;
+        }
+        let has_other_voters = !self.cx.decides_alone();
+        has_other_voters || self.must_relearn() || self.admission.asks_non_voters(&self.cx)
     }
 
     /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. It
     /// waits if that member has entries that this replica lacks, or has not answered the current round of
     /// status queries.
     pub(super) fn awaits_non_voter(&self) -> bool {
-        let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
-        self.admission.trails_non_voter(&self.cx)
-            || (self.admission.asks_non_voters(&self.cx) && lacks_answer())
+        if self.admission.trails_non_voter(&self.cx) {
+            return true;
+        }
+        self.admission.asks_non_voters(&self.cx)
+            && self.cx.peers.keys().any(|member| !self.learner.has_answer(*member))
     }
 
     /// Acts on the replies to the current round of status queries.
@@ -102,7 +106,7 @@ impl Engine {
         if let Some(reason) = self.admission.review(&self.cx, &self.window, circumstances) {
             self.end_loss(reason);
         }
-        let kept = self.admission.admit_if_durable(&self.cx);
+        let kept_prepare = self.admission.admit_if_durable(&self.cx);
         if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_busy() {
             return;
         }
@@ -111,13 +115,12 @@ impl Engine {
         if self.admission.has_founded() {
             self.leadership.set_timer(&self.cx, &self.subscription, Reason::Founded);
         }
-        let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.cx.promised;
-        match kept.filter(is_open) {
-            Some((from, prepare)) => {
+        match kept_prepare {
+            Some((from, prepare)) if prepare.header.ballot >= self.cx.promised => {
                 self.become_secondary();
                 self.on_prepare(&from, prepare);
             }
-            None => self.continue_round(),
+            Some(_) | None => self.continue_round(),
         }
     }
 
@@ -128,14 +131,14 @@ impl Engine {
             // configuration. So while this replica still sends invitations, it knows of no such vote.
             self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
         } else {
-            let checkpoint = self.checkpoints.current().0;
+            let checkpoint = self.checkpoints.newest_decree();
             checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint)
         };
         Circumstances {
             is_at_start,
             has_cached_votes: !self.acceptor.cache().is_empty(),
             is_learning: self.learner.is_busy(),
-            silence: self.subscription.silence(&self.cx),
+            election_timeout: self.subscription.election_timeout(&self.cx),
         }
     }
 
@@ -145,16 +148,16 @@ impl Engine {
         RareBranch::Outdated.reached();
         // Restart the status round even if one is already running, because the running round could lead to an
         // election.
-        let was_sound = !self.admission.is_pending();
+        let was_admitted = !self.admission.is_pending();
         self.admission.begin_loss(&self.cx, held);
-        if was_sound && self.cx.role != Role::Inactive && self.cx.is_member() {
+        if was_admitted && self.cx.role != Role::Inactive && self.cx.is_member() {
             self.initialize();
         }
     }
 
     /// Stops participating, because this replica has executed other requests than a majority.
     pub(super) fn on_differs(&mut self) {
-        self.cx.differs = true;
+        self.cx.has_diverged = true;
         self.learner.abandon_transfer(&mut self.out);
         self.deactivate();
     }
@@ -193,7 +196,7 @@ impl Engine {
             tracing::info!(from = ?self.cx.role, to = ?role, accepted = %self.cx.accepted.position(), promised = %self.cx.promised, "role changes");
         }
         if matches!(role, Role::Secondary | Role::Preparing) {
-            self.admission.on_taking_part();
+            self.admission.on_participating();
         }
         self.cx.role = role;
         self.leadership.enter_role(&self.cx);
@@ -203,45 +206,54 @@ impl Engine {
     /// Stands for election if an election is due and nothing prevents it. Called when no member is ahead of
     /// this replica. The specification names this step `ELECT?` [PROTO-62].
     pub(super) fn consider_candidacy(&mut self) {
-        if self.answers_rival() {
+        if self.try_answer_rival() {
             return;
         }
         // If the highest promised ballot is this replica's own, there is no other primary to wait for.
-        let own_ballot = self.cx.promised.member == self.cx.settings.member;
-        if self.leadership.election_is_due(&self.cx) || own_ballot {
-            // A draining replica accepts no more requests, so it leaves leadership to the other
-            // members [HARD-322].
-            let draining = self.proposer.is_draining() && !self.cx.decides_alone();
-            let is_led = self.leadership.pre_vote_fails(&self.cx, &self.learner);
-            if is_led {
-                RareBranch::StillLed.reached();
-            }
-            // A running checkpoint save that blocks execution normally keeps this replica out of the
-            // election. Ignore the save if the application has no state: it would never finish, and there is
-            // no execution to block.
-            let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
-            let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
-            let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
-            if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
-                self.checkpoints.cancel_automatic_save();
-                if self.execution_is_ready() {
-                    return self.leadership.ask_to_lead(&mut self.out);
-                }
-            }
-            self.leadership.defer_election(&self.cx, &self.subscription, self.lease.bound_until(&self.cx));
+        let owns_promised_ballot = self.cx.promised.member == self.cx.settings.member;
+        if !self.leadership.election_is_due(&self.cx) && !owns_promised_ballot {
+            return self.become_secondary();
         }
+
+        let granted_lease_until = self.lease.active_grant_until(&self.cx);
+        if self.leadership.pre_vote_fails(&self.cx, &self.learner) {
+            RareBranch::StillLed.reached();
+        } else if self.is_eligible() && !self.leaves_election_to_others() && granted_lease_until.is_none() {
+            self.checkpoints.cancel_automatic_save();
+            if self.execution_is_ready() {
+                return self.leadership.ask_to_lead(&mut self.out);
+            }
+        }
+        self.leadership.defer_election(&self.cx, &self.subscription, granted_lease_until);
         self.become_secondary();
+    }
+
+    /// Whether this replica could work as primary.
+    fn is_eligible(&self) -> bool {
+        if !self.cx.is_voting || self.cx.waits_for_state() || self.cx.is_refuted {
+            return false;
+        }
+        // A running checkpoint save that blocks execution normally keeps this replica out of the election.
+        // Ignore the save if the application has no state: it would never finish, and there is no execution
+        // to block.
+        let is_blocked_by_save = self.checkpoints.stops_execution() && !self.cx.lacks_state;
+        !is_blocked_by_save
+    }
+
+    /// Whether this replica leaves leadership to the other members. It does so if it is draining, and so
+    /// accepts no more requests, or if it has recently failed as primary [HARD-322].
+    fn leaves_election_to_others(&self) -> bool {
+        let is_draining = self.proposer.is_draining() && !self.cx.decides_alone();
+        is_draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx))
     }
 
     /// If another candidate's Prepare has already arrived and that candidate's log is not behind, answers the
     /// Prepare instead of starting a competing election. Returns true in that case.
-    fn answers_rival(&mut self) -> bool {
-        let can_win = |(_, prepare): &(Origin, Prepare)| {
-            !self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest())
-        };
-        let Some((from, prepare)) = self.leadership.take_rival(&self.cx).filter(can_win) else {
+    fn try_answer_rival(&mut self) -> bool {
+        let Some((from, prepare)) = self.leadership.take_rival(&self.cx) else { return false };
+        if self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest()) {
             return false;
-        };
+        }
         self.become_secondary();
         self.on_prepare(&from, prepare);
         true
@@ -255,23 +267,23 @@ impl Engine {
             return false;
         }
         // A sole voter that is already primary only succeeds itself.
-        let succeeds = self.proposer.is_primary() && self.cx.decides_alone();
+        let succeeds_itself = self.proposer.is_primary() && self.cx.decides_alone();
         self.cx.settings.promote_while_catching_up
-            || succeeds
+            || succeeds_itself
             || self.cx.lacks_state
             || self.cx.execution_is_idle()
     }
 
     /// Handles the application's decision on whether this replica may become primary [PROTO-121] [PROTO-124].
-    pub(super) fn on_may_lead(&mut self, question: QuestionId, verdict: Option<PrimaryCookie>) {
+    pub(super) fn on_may_lead(&mut self, question: QuestionId, approved_cookie: Option<PrimaryCookie>) {
         if !self.leadership.take_question(question) {
             return;
         }
         assert_eq!(self.cx.role, Role::Initializing, "a change of role voids the question");
-        match verdict {
+        match approved_cookie {
             Some(cookie) => {
                 self.proposer.adopt_cookie(cookie);
-                if self.answers_rival() {
+                if self.try_answer_rival() {
                     return;
                 }
                 if self.acceptor.cache().is_empty() || self.leadership.is_forced() {
@@ -291,7 +303,7 @@ impl Engine {
     /// Sends a Prepare with a new ballot to the other members. This is Paxos phase 1a, named PREP in the
     /// specification [PROTO-63].
     pub(super) fn prepare(&mut self) {
-        assert!(self.cx.votes, "only a voting member stands for election");
+        assert!(self.cx.is_voting, "only a voting member stands for election");
         let ballot = self.acceptor.next_ballot(&self.cx);
         if ballot.id > MAX_BALLOT_ID {
             self.out.report(Report::BallotsExhausted);
@@ -383,12 +395,12 @@ impl Engine {
             RareBranch::Outbid.reached();
             self.prepare();
         }
-        match self.handover.take_named() {
-            Some((member, _)) if member == self.cx.settings.member => {
-                self.out.ask_for_leadership(&self.cx, Named::TransferRequest)
+        if let Some(HandoverRequest { successor, cause }) = self.handover.take_request() {
+            if successor == self.cx.settings.member {
+                self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
+            } else {
+                self.hand_over_to(successor, cause);
             }
-            Some((member, cause)) => self.hand_over_to(member, cause),
-            None => {}
         }
         self.handover.advance(&self.cx, &mut self.out, &self.proposer, &self.checkpoints);
         if self.cx.role == Role::Primary {
@@ -407,7 +419,7 @@ impl Engine {
             self.handover.begin_catch_up(&self.cx, member);
             // The successor answers heartbeats even if it has not asked for them.
             self.heartbeats.on_subscribe(&self.cx, member);
-        } else if self.cx.follows(member) && !self.handover.is_catching_up() {
+        } else if self.cx.has_recent_ack(member) && !self.handover.is_catching_up() {
             self.hold_for(member, Duration::ZERO);
         }
     }
@@ -427,6 +439,6 @@ impl Engine {
     /// Whether this primary slows the writes for a successor that is applying its backlog.
     #[must_use]
     pub fn slows_for_successor(&self) -> bool {
-        self.handover.brake().is_some()
+        self.handover.throttle().is_some()
     }
 }

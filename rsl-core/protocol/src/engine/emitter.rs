@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use super::acceptor::MAX_BALLOT_ID;
-use super::context::{Context, Role};
+use super::context::{Context, Peer, Role};
 use super::effect::{
     AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, Destination, Effect, FetchId, FetchKind,
     Question, QuestionId,
@@ -19,9 +19,8 @@ use crate::wire::{Header, LogRange, Message, Named};
 #[derive(Debug, Default)]
 pub(super) struct Emitter {
     effects: Vec<Effect>,
-    /// The last id given to a question for the application. `next_fetch` is the same counter for transfers.
-    next_question: u64,
-    next_fetch: u64,
+    last_question_id: u64,
+    last_fetch_id: u64,
     /// Rate-limits the warnings caused by other replicas' messages, separately for each warning text and IP
     /// address [HARD-101].
     warning_limit: TopicLimits<&'static str, Ipv4Addr>,
@@ -47,8 +46,8 @@ impl Emitter {
     }
 
     pub(super) fn ask(&mut self, ask: Question) -> QuestionId {
-        self.next_question += 1;
-        let question = QuestionId(self.next_question);
+        self.last_question_id += 1;
+        let question = QuestionId(self.last_question_id);
         self.push(Effect::Ask { question, ask });
         question
     }
@@ -56,7 +55,7 @@ impl Emitter {
     /// Sends a message. A message that reports this replica's state leaves only when the log records of that
     /// state are durable; see [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
     pub(super) fn send(&mut self, cx: &Context, to: Destination, message: Named) {
-        let after = if message.traits().waits_for_log { cx.log.gate() } else { None };
+        let after = if message.traits().waits_for_log { cx.log.last_pending() } else { None };
         self.send_after(to, message, after);
     }
 
@@ -97,8 +96,9 @@ impl Emitter {
     }
 
     pub(super) fn ask_for_leadership(&mut self, cx: &Context, request: fn(Header) -> Named) {
-        if cx.role == Role::Secondary && cx.votes && cx.peers.contains_key(&cx.promised.member) {
-            self.send(cx, Destination::Peer(cx.promised.member), request(cx.term_header()));
+        let primary = cx.promised.member;
+        if cx.role == Role::Secondary && cx.is_voting && cx.peers.contains_key(&primary) {
+            self.send(cx, Destination::Peer(primary), request(cx.term_header()));
         }
     }
 
@@ -113,29 +113,10 @@ impl Emitter {
         waits_since: Instant,
         has_answered: impl Fn(&MemberId) -> bool,
     ) {
-        let waited = |since: Instant, interval| cx.now.since(since) >= interval;
-        let due: Vec<_> = cx
-            .peers
-            .iter()
-            .filter(|(id, _)| !has_answered(id))
-            .filter(|(_, peer)| {
-                let link = peer.link;
-                let connected = link.is_some_and(|link| link.connected);
-                let interval = if connected { cx.settings.receive_timeout } else { retry };
-                // Back off before resending a long message: wait as long as all earlier attempts took
-                // together. Otherwise a member that never replies would keep the link busy for ever.
-                let is_moving =
-                    peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
-                peer.votes
-                    && !is_moving
-                    && link.is_none_or(|link| link.unsent == 0)
-                    && (link.and_then(|link| link.last_send).is_none_or(|at| waited(at, interval))
-                        || waited(waits_since, interval))
-            })
-            .map(|(id, _)| *id)
-            .collect();
-        for peer in due {
-            self.send(cx, Destination::Peer(peer), message.clone());
+        for (member, peer) in cx.peers.iter() {
+            if peer.is_voting && !has_answered(member) && resend_is_due(cx, peer, retry, waits_since) {
+                self.send(cx, Destination::Peer(*member), message.clone());
+            }
         }
     }
 
@@ -147,16 +128,16 @@ impl Emitter {
         message: &Named,
         has_answered: impl Fn(&MemberId) -> bool,
     ) {
-        let is_idle = |member: &MemberId| cx.peers[member].link.is_none_or(|link| link.unsent == 0);
-        let silent = cx.voters().filter(|member| !has_answered(member)).filter(is_idle);
-        for member in silent {
-            self.send(cx, Destination::Peer(member), message.clone());
+        for (member, peer) in cx.peers.iter() {
+            if peer.is_voting && !has_answered(member) && !has_unsent_packets(peer) {
+                self.send(cx, Destination::Peer(*member), message.clone());
+            }
         }
     }
 
     pub(super) fn new_fetch(&mut self) -> FetchId {
-        self.next_fetch += 1;
-        FetchId(self.next_fetch)
+        self.last_fetch_id += 1;
+        FetchId(self.last_fetch_id)
     }
 
     pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddrV4, log: &LogRange) -> FetchId {
@@ -211,4 +192,30 @@ impl Emitter {
             tracing::warn!(%member, from = %from.address, left_out, "{what}");
         }
     }
+}
+
+fn has_unsent_packets(peer: &Peer) -> bool {
+    peer.link.is_some_and(|link| link.unsent > 0)
+}
+
+/// Whether it is time to resend a message to `peer`. `retry` is the interval for a peer that is not
+/// connected.
+fn resend_is_due(cx: &Context, peer: &Peer, retry: Duration, waits_since: Instant) -> bool {
+    if has_unsent_packets(peer) {
+        return false;
+    }
+    let is_connected = peer.link.is_some_and(|link| link.connected);
+    let interval = if is_connected { cx.settings.receive_timeout } else { retry };
+
+    // Back off before resending a long message: wait as long as all earlier attempts took together. Otherwise
+    // a member that never replies would keep the link busy for ever.
+    if let Some(progress_at) = peer.long_message_progress_at {
+        let backoff = interval.max(progress_at.since(waits_since));
+        if cx.now.since(progress_at) < backoff {
+            return false;
+        }
+    }
+
+    let Some(last_send) = peer.link.and_then(|link| link.last_send) else { return true };
+    cx.now.since(last_send) >= interval || cx.now.since(waits_since) >= interval
 }

@@ -295,7 +295,7 @@ impl Forwarder {
         let open: Vec<u64> = self.open().collect();
         // A batch is not sent again while a long message is being transmitted between this replica and the
         // primary.
-        let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
+        let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.long_message_progress_at);
         self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
         if cx.now >= self.resend_at {
             for number in open.into_iter().rev() {

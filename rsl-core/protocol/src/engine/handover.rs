@@ -17,7 +17,7 @@ use super::checkpointing::Checkpointing;
 use super::context::{Context, Role, Term, is_due};
 use super::effect::Destination;
 use super::emitter::Emitter;
-use super::pace::Brake;
+use super::pace::Throttle;
 use super::prng::Prng;
 use super::proposer::Proposer;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node, Position};
@@ -34,15 +34,15 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// Half the time after which a `TakeOver` expires.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
-const LONGEST_PAUSE: u32 = 8;
+const MAX_OUTBID_PAUSE_DELAYS: u32 = 8;
 /// How long a member that is preferred as primary follows the same primary before it asks for leadership.
-const STEADY: Duration = Duration::from_secs(10);
+const STABLE_PRIMARY_TIME: Duration = Duration::from_secs(10);
 /// The delay before a member that is preferred as primary asks for leadership again, if its last request had
 /// no effect.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const PREFERRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum backoff between the requests for leadership that a member sends when `spread_primary` picks it
 /// as primary. The backoff doubles after each request, because a handover may delay clients.
-const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
+const MAX_SPREAD_BACKOFF: Duration = Duration::from_secs(640);
 
 /// Who wants a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,35 +53,54 @@ pub(super) enum Cause {
     Automatic,
 }
 
+/// A handover that an operator has requested, or that this primary wants because it falls behind.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HandoverRequest {
+    pub(super) successor: MemberId,
+    pub(super) cause: Cause,
+}
+
+/// A request for leadership by the member that `spread_primary` picks.
+#[derive(Clone, Copy, Debug)]
+struct SpreadRequest {
+    sent_at: Instant,
+    /// How long the member waits before it asks again.
+    backoff: Duration,
+}
+
+/// The successor that a primary has announced before it stepped down.
+#[derive(Clone, Copy, Debug)]
+struct AnnouncedSuccessor {
+    /// The term of the primary that stepped down.
+    term: Term,
+    member: MemberId,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The target of a handover that was requested since the last call of the engine. The request comes from
-    /// an operator, or from this primary if it falls behind.
-    wanted: Option<(MemberId, Cause)>,
+    /// The handover that was requested since the last call of the engine.
+    request: Option<HandoverRequest>,
     /// The successor while it catches up. It then moves to `successor`.
     catch_up: Option<CatchUp>,
     successor: Option<Successor>,
     /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are
     /// committed.
-    outbids: bool,
+    is_outbidding: bool,
     /// The earliest time at which this primary may raise its ballot again because a member has refused its
     /// vote. Raising the ballot is rate-limited, because a refusal may be wrong.
-    outbids_after: Instant,
+    may_outbid_at: Instant,
     /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while
     /// members keep refusing the primary's votes.
-    pause: Duration,
+    outbid_pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
     /// When this replica next asks for leadership, if it is preferred as primary.
-    asks_at: Option<Instant>,
-    /// When this replica last asked to become primary, and how long it waits before asking again. Used only
-    /// if `spread_primary` picks this replica as the member that should lead.
-    asked: Option<(Instant, Duration)>,
+    asks_to_lead_at: Option<Instant>,
+    last_spread_request: Option<SpreadRequest>,
     /// When this replica was told to take over on an operator's order. It stays set during that election and
     /// the resulting term.
-    named_at: Option<Instant>,
-    /// The term of a primary that stepped down, and the member that it named as its successor.
-    heir: Option<(Term, MemberId)>,
+    ordered_to_lead_at: Option<Instant>,
+    announced_successor: Option<AnnouncedSuccessor>,
 }
 
 /// The member that should lead when primaries are spread over machines: the voter with the highest hash of
@@ -106,11 +125,13 @@ fn is_spread_primary(cx: &Context) -> bool {
 #[derive(Debug)]
 struct Successor {
     member: MemberId,
-    until: Instant,
+    gives_up_at: Instant,
     /// The time that the successor has taken to answer a heartbeat. It is zero in an automatic handover.
     round_trip: Duration,
-    /// This primary's newest vote when it last sent `TakeOver`, and when it first sent one for that vote.
-    told: Option<(Position, Instant)>,
+    /// This primary's newest vote when it last sent `TakeOver`.
+    take_over_for: Option<Position>,
+    /// When this primary first sent `TakeOver` for that vote.
+    first_take_over_at: Instant,
     /// When `TakeOver` is sent again. That keeps it valid until a distant successor has ended its status
     /// round.
     repeats_at: Option<Instant>,
@@ -118,16 +139,18 @@ struct Successor {
 
 impl Successor {
     /// Sends `TakeOver` once for each newest vote, and repeats it for the length of one round trip.
-    fn tell(&mut self, cx: &Context, out: &mut Emitter, is_repeat_due: bool) {
+    fn send_take_over(&mut self, cx: &Context, out: &mut Emitter, is_repeat_due: bool) {
         let newest = cx.accepted.position();
-        let first_at = match self.told {
-            Some((position, _)) if position == newest && !is_repeat_due => return,
-            Some((position, at)) if position == newest => at,
-            _ => cx.now,
-        };
-        self.told = Some((newest, first_at));
+        if self.take_over_for != Some(newest) {
+            self.take_over_for = Some(newest);
+            self.first_take_over_at = cx.now;
+        } else if !is_repeat_due {
+            return;
+        }
+
         let next_at = cx.now + TAKE_OVER_INTERVAL;
-        self.repeats_at = (next_at <= first_at + self.round_trip).then_some(next_at);
+        let last_repeat_at = self.first_take_over_at + self.round_trip;
+        self.repeats_at = if next_at <= last_repeat_at { Some(next_at) } else { None };
         out.send(cx, Destination::Peer(self.member), Named::TakeOver(cx.term_header()));
     }
 }
@@ -142,8 +165,8 @@ impl Handover {
     }
 
     /// The throttling that lets the successor catch up.
-    pub(super) fn brake(&self) -> Option<Brake> {
-        self.catch_up.as_ref()?.brake
+    pub(super) fn throttle(&self) -> Option<Throttle> {
+        self.catch_up.as_ref()?.throttle
     }
 
     /// Charges the throttling for a vote, which is either from the queue or empty.
@@ -158,15 +181,21 @@ impl Handover {
         if !self.holds_requests() {
             return Duration::ZERO;
         }
-        let usual = cx.election_delay / 4;
-        let travel = self.successor.as_ref().map_or(Duration::ZERO, |next| next.round_trip * ROUND_TRIPS);
+        let base_delay = cx.election_delay / 4;
+        let mut network_delay = match &self.successor {
+            Some(successor) => successor.round_trip * ROUND_TRIPS,
+            None => Duration::ZERO,
+        };
         // Without fast fail-over, only votes keep the other members from starting an election.
-        usual + if cx.settings.fast_failover { travel } else { travel.min(usual) }
+        if !cx.settings.fast_failover {
+            network_delay = network_delay.min(base_delay);
+        }
+        base_delay + network_delay
     }
 
     /// Whether queued requests have to wait.
     pub(super) const fn holds_requests(&self) -> bool {
-        self.successor.is_some() || self.outbids
+        self.successor.is_some() || self.is_outbidding
     }
 
     pub(super) const fn needs_vote(&self) -> bool {
@@ -182,50 +211,53 @@ impl Handover {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        match &self.successor {
-            Some(Successor { until, repeats_at, .. }) => Some(repeats_at.map_or(*until, |at| at.min(*until))),
-            None => self.catch_up.as_ref().map(CatchUp::deadline),
-        }
+        let Some(successor) = &self.successor else { return self.catch_up.as_ref().map(CatchUp::deadline) };
+        Some(match successor.repeats_at {
+            Some(repeats_at) => repeats_at.min(successor.gives_up_at),
+            None => successor.gives_up_at,
+        })
     }
 
     pub(super) fn role_changed(&mut self) {
         self.catch_up = None;
         self.successor = None;
-        self.asks_at = None;
-        self.outbids = false;
+        self.asks_to_lead_at = None;
+        self.is_outbidding = false;
         self.needs_vote = false;
     }
 
     pub(super) const fn name_successor(&mut self, member: MemberId, cause: Cause) {
-        self.wanted = Some((member, cause));
+        self.request = Some(HandoverRequest { successor: member, cause });
     }
 
     pub(super) const fn is_requested(&self) -> bool {
-        self.wanted.is_some()
+        self.request.is_some()
     }
 
-    pub(super) const fn take_named(&mut self) -> Option<(MemberId, Cause)> {
-        self.wanted.take()
+    pub(super) const fn take_request(&mut self) -> Option<HandoverRequest> {
+        self.request.take()
     }
 
     pub(super) fn note_successor(&mut self, cx: &Context, member: MemberId) {
-        self.heir = Some((cx.term(), member));
+        self.announced_successor = Some(AnnouncedSuccessor { term: cx.term(), member });
     }
 
     /// Returns how long this replica delays its election if the primary has named another member as
     /// successor. The delay lets the successor win, because simultaneous candidates can hold each other
     /// up [V7-57].
     pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
-        let (_, heir) = self
-            .heir
-            .filter(|(term, heir)| *term == cx.term() && cx.is_voter(*heir) && *heir != cx.settings.member)?;
-        Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
+        let AnnouncedSuccessor { term, member } = self.announced_successor?;
+        let is_other_voter = cx.is_voter(member) && member != cx.settings.member;
+        if term != cx.term() || !is_other_voter {
+            return None;
+        }
+        Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(member))
     }
 
     /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing
     /// is recorded if the automatic choice of a primary (`spread_primary`) is this replica anyway.
     pub(super) fn on_named(&mut self, cx: &Context) {
-        self.named_at = (!is_spread_primary(cx)).then_some(cx.now);
+        self.ordered_to_lead_at = if is_spread_primary(cx) { None } else { Some(cx.now) };
     }
 
     /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary.
@@ -233,26 +265,51 @@ impl Handover {
     /// also refuses if an operator chose it, so that the automatic spreading of primaries over machines does
     /// not undo that choice.
     pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
-        let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
-        !cx.settings.prefers_to_lead && !stays
+        if cx.settings.prefers_to_lead {
+            return false;
+        }
+        if !cx.settings.spreads_primaries {
+            return true;
+        }
+        let was_chosen = self.ordered_to_lead_at.is_some() || is_spread_primary(cx);
+        !was_chosen
     }
 
     /// Requests leadership if this secondary is the preferred primary, has followed the current primary for
     /// long enough, and could serve at once.
     fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
-        let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
-        if cx.now < asks_at || cx.is_refuted || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
+        let asks_to_lead_at = *self.asks_to_lead_at.get_or_insert(cx.now + STABLE_PRIMARY_TIME);
+        if cx.now < asks_to_lead_at {
             return;
         }
+        let unapplied_decrees = cx.passed.0 - cx.executed.0;
+        if cx.is_refuted || unapplied_decrees > 1 || checkpoints.is_saving() {
+            return;
+        }
+
         if cx.settings.prefers_to_lead {
-            self.asks_at = Some(cx.now + ASK_AGAIN);
+            self.asks_to_lead_at = Some(cx.now + PREFERRED_RETRY_INTERVAL);
             return out.ask_for_leadership(cx, Named::PreferredTransferRequest);
         }
-        // The member that `spread_primary` picks asks with a growing backoff, which it forgets after a while.
-        self.asks_at = Some(cx.now + STEADY);
-        let last = self.asked.filter(|(at, _)| cx.now.since(*at) < 2 * LONGEST_BACK_OFF);
-        if last.is_none_or(|(at, pause)| cx.now >= at + pause) && is_spread_primary(cx) {
-            self.asked = Some((cx.now, LONGEST_BACK_OFF.min(2 * last.map_or(STEADY, |(_, pause)| pause))));
+        self.asks_to_lead_at = Some(cx.now + STABLE_PRIMARY_TIME);
+        self.ask_if_spread_primary(cx, out);
+    }
+
+    /// Requests leadership if `spread_primary` picks this replica. The requests have a growing backoff, which
+    /// is forgotten after a while.
+    fn ask_if_spread_primary(&mut self, cx: &Context, out: &mut Emitter) {
+        let mut last_backoff = STABLE_PRIMARY_TIME;
+        if let Some(last) = self.last_spread_request
+            && cx.now.since(last.sent_at) < 2 * MAX_SPREAD_BACKOFF
+        {
+            if cx.now < last.sent_at + last.backoff {
+                return;
+            }
+            last_backoff = last.backoff;
+        }
+        if is_spread_primary(cx) {
+            let backoff = MAX_SPREAD_BACKOFF.min(2 * last_backoff);
+            self.last_spread_request = Some(SpreadRequest { sent_at: cx.now, backoff });
             out.ask_for_leadership(cx, Named::PreferredTransferRequest);
         }
     }
@@ -271,47 +328,62 @@ impl Handover {
 
     /// Handles a member's answer to a heartbeat. Returns true if it is the successor, and has caught up.
     pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, response: &HeartbeatResponse) -> bool {
-        self.catch_up
-            .as_mut()
-            .is_some_and(|catch_up| catch_up.member == member && catch_up.on_report(cx, response))
+        match &mut self.catch_up {
+            Some(catch_up) if catch_up.member == member => catch_up.on_report(cx, response),
+            Some(_) | None => false,
+        }
     }
 
     /// Holds back the requests, so that `member` can take over.
     pub(super) fn hold(&mut self, cx: &Context, member: MemberId, round_trip: Duration) {
         tracing::info!(%member, "leadership is handed over");
         let round_trip = round_trip.min(MAX_ROUND_TRIP);
-        let until = cx.now + TRANSFER_TIMEOUT + round_trip * ROUND_TRIPS;
-        // A member does not acknowledge the votes that it has fetched.
-        self.needs_vote |= !cx.follows(member);
+        let gives_up_at = cx.now + TRANSFER_TIMEOUT + round_trip * ROUND_TRIPS;
+        // A member does not acknowledge the votes that it has fetched, so it may need another vote.
+        if !cx.has_recent_ack(member) {
+            self.needs_vote = true;
+        }
         self.catch_up = None;
-        self.successor = Some(Successor { member, until, round_trip, told: None, repeats_at: None });
+        self.successor = Some(Successor {
+            member,
+            gives_up_at,
+            round_trip,
+            take_over_for: None,
+            first_take_over_at: cx.now,
+            repeats_at: None,
+        });
     }
 
     /// Starts to raise this primary's ballot above the ballot that a member has promised. Returns false if
     /// that is not allowed now.
     pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
-        let serves = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
-        let begins = serves && cx.now >= self.outbids_after;
-        if begins {
-            let longest = cx.election_delay * LONGEST_PAUSE;
-            let last = if cx.now.since(self.outbids_after) < longest { self.pause } else { Duration::ZERO };
-            self.outbids = true;
-            self.needs_vote = true;
-            self.pause = (last * 2).clamp(cx.election_delay, longest);
+        let is_serving = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
+        if !is_serving || cx.now < self.may_outbid_at {
+            return false;
         }
-        begins
+        self.is_outbidding = true;
+        self.needs_vote = true;
+
+        let max_pause = cx.election_delay * MAX_OUTBID_PAUSE_DELAYS;
+        let has_outbid_recently = cx.now.since(self.may_outbid_at) < max_pause;
+        self.outbid_pause = if has_outbid_recently {
+            (self.outbid_pause * 2).clamp(cx.election_delay, max_pause)
+        } else {
+            cx.election_delay
+        };
+        true
     }
 
     /// Called when the first vote of a term is chosen. Starts the pause before this primary may raise its
     /// ballot again.
     pub(super) fn on_established(&mut self, cx: &Context) {
-        self.outbids_after = cx.now + self.pause;
+        self.may_outbid_at = cx.now + self.outbid_pause;
     }
 
     /// Whether the primary may now send a Prepare to raise its ballot above the ballot that a member has
     /// promised.
     pub(super) fn may_outbid(&self, proposer: &Proposer) -> bool {
-        self.outbids && !self.needs_vote && !proposer.has_votes_in_flight()
+        self.is_outbidding && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
     /// Advances the handover. A secondary that is preferred as primary asks for leadership. A primary either
@@ -324,7 +396,7 @@ impl Handover {
         checkpoints: &Checkpointing,
     ) {
         if cx.role == Role::Secondary {
-            self.named_at.take_if(|at| cx.now.since(*at) >= TRANSFER_TIMEOUT);
+            self.ordered_to_lead_at.take_if(|at| cx.now.since(*at) >= TRANSFER_TIMEOUT);
             if cx.settings.prefers_to_lead || cx.settings.spreads_primaries {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
@@ -332,30 +404,42 @@ impl Handover {
         // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an
         // empty vote, which a draining primary never proposes, so the queued requests would be blocked for
         // ever.
-        self.outbids &= !proposer.is_draining();
-        // First phase: the successor applies its backlog while the writes continue.
+        if proposer.is_draining() {
+            self.is_outbidding = false;
+        }
+        self.advance_catch_up(cx);
+        self.advance_hold(cx, out, proposer);
+    }
+
+    /// Runs the timers of the first phase, in which the successor applies its backlog while the writes
+    /// continue.
+    fn advance_catch_up(&mut self, cx: &Context) {
         if let Some(catch_up) = &mut self.catch_up {
             if cx.now >= catch_up.gives_up_at() {
                 let member = catch_up.member;
                 tracing::warn!(%member, "this member has not taken over: it is down, saves, or has not applied its backlog in time");
                 self.catch_up = None;
-            } else if is_due(catch_up.releases_brake_at(), cx.now) {
-                catch_up.brake = None;
+            } else if is_due(catch_up.releases_throttle_at(), cx.now) {
+                catch_up.throttle = None;
             }
         }
-        // Second phase: the requests are held back until the successor has every vote and takes over.
+    }
+
+    /// Runs the second phase, in which the requests are held back until the successor has every vote and
+    /// takes over.
+    fn advance_hold(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let Some(successor) = &mut self.successor else { return };
         let is_repeat_due = successor.repeats_at.take_if(|at| *at <= cx.now).is_some();
         let member = successor.member;
         let newest = cx.accepted.position();
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
-        if cx.now >= successor.until {
+        if cx.now >= successor.gives_up_at {
             // The `TakeOver` message may still be in transit, so invalidate it by proposing another vote.
             self.successor = None;
             self.needs_vote = true;
             tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
         } else if !proposer.has_votes_in_flight() && acknowledged == Some(newest.decree) {
-            successor.tell(cx, out, is_repeat_due);
+            successor.send_take_over(cx, out, is_repeat_due);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::context::{Context, Role, SHORTEST_PERIOD};
+use super::context::{Context, MIN_HEARTBEAT_PERIOD, Role};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::proposer::Proposer;
@@ -23,9 +23,9 @@ struct Subscriber {
     /// The decree of this member's newest vote, or 0 if the member needs the primary to propose another vote.
     durable_decree: Decree,
     /// The last decree announced to this subscriber in a `Chosen` message.
-    told: Decree,
+    announced: Decree,
     /// The decree of the newest vote that contains requests that this member forwarded.
-    awaits: Decree,
+    forwarded_decree: Decree,
     lease_until: Instant,
 }
 
@@ -34,30 +34,30 @@ struct Subscriber {
 pub(super) struct Heartbeats {
     subscribers: MemberMap<Subscriber>,
     /// The timestamp of the last heartbeat.
-    last: Instant,
+    last_sent_at: Instant,
     /// When the next heartbeat is due.
     next_at: Instant,
     /// The highest decree whose commit was announced, in a vote or a `Chosen` message, to all members that
     /// subscribe to heartbeats.
-    told: Decree,
-    /// When to announce the decrees that were committed after `told`.
-    tells_at: Option<Instant>,
+    announced_to_all: Decree,
+    /// When to announce the decrees that were committed after `announced_to_all`.
+    announce_at: Option<Instant>,
     /// The time of the last heartbeat at which the set was idle, which means that no member needed another
     /// vote.
     idle_at: Option<Instant>,
     /// The member whose turn it is to save a checkpoint.
-    saver: Option<MemberId>,
+    save_turn: Option<MemberId>,
 }
 
 impl Heartbeats {
     /// Records that the decrees up to `passed` were announced as chosen in a newly proposed vote.
     pub(super) const fn proposed(&mut self, passed: Decree) {
-        self.told = passed;
-        self.tells_at = None;
+        self.announced_to_all = passed;
+        self.announce_at = None;
     }
 
     pub(super) const fn last_sent(&self) -> Instant {
-        self.last
+        self.last_sent_at
     }
 
     pub(super) const fn idle_at(&self) -> Option<Instant> {
@@ -76,9 +76,9 @@ impl Heartbeats {
     /// vote.
     pub(super) fn all_hold_newest(&self, cx: &Context) -> bool {
         let is_idle = |member| {
-            self.subscribers.get(member).is_some_and(|known| {
-                known.durable_decree == cx.accepted.decree()
-                    && cx.now.since(known.heard_at) < cx.election_delay
+            self.subscribers.get(member).is_some_and(|subscriber| {
+                subscriber.durable_decree == cx.accepted.decree()
+                    && cx.now.since(subscriber.heard_at) < cx.election_delay
             })
         };
         cx.peers.keys().all(is_idle)
@@ -106,12 +106,12 @@ impl Heartbeats {
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
         // If the members' settings differ, the shortest heartbeat period applies.
         if let Some(period) = response.period {
-            self.repeat_within(period.max(SHORTEST_PERIOD));
+            self.repeat_within(period.max(MIN_HEARTBEAT_PERIOD));
         }
         if !response.wants_to_save {
-            self.saver.take_if(|saver| *saver == member);
-        } else if self.saver.is_none() {
-            self.saver = Some(member);
+            self.save_turn.take_if(|holder| *holder == member);
+        } else if self.save_turn.is_none() {
+            self.save_turn = Some(member);
             self.next_at = cx.now;
         }
         true
@@ -119,8 +119,8 @@ impl Heartbeats {
 
     /// Records that the vote for `decree` contains requests forwarded by `member`.
     pub(super) fn note_awaited(&mut self, member: MemberId, decree: Decree) {
-        if let Some(known) = self.subscribers.get_mut(&member) {
-            known.awaits = decree;
+        if let Some(subscriber) = self.subscribers.get_mut(&member) {
+            subscriber.forwarded_decree = decree;
         }
     }
 
@@ -129,12 +129,12 @@ impl Heartbeats {
         self.subscribers
             .iter()
             .filter(|(member, _)| cx.is_voter(**member))
-            .map(|(_, known)| known.lease_until)
+            .map(|(_, subscriber)| subscriber.lease_until)
     }
 
     pub(super) fn forget_leases(&mut self) {
-        for (_, known) in self.subscribers.iter_mut() {
-            known.lease_until = Instant(0);
+        for (_, subscriber) in self.subscribers.iter_mut() {
+            subscriber.lease_until = Instant(0);
         }
     }
 
@@ -146,7 +146,7 @@ impl Heartbeats {
 
     /// Makes the next heartbeat due no later than `period` after the last one.
     pub(super) fn repeat_within(&mut self, period: Duration) {
-        self.next_at = self.next_at.min(self.last + period);
+        self.next_at = self.next_at.min(self.last_sent_at + period);
     }
 
     pub(super) fn due_at(&self, proposer: &Proposer) -> Option<Instant> {
@@ -157,7 +157,7 @@ impl Heartbeats {
         if cx.role != Role::Primary || !self.has_subscribers() {
             return None;
         }
-        self.due_at(proposer).into_iter().chain(self.tells_at).min()
+        [self.due_at(proposer), self.announce_at].into_iter().flatten().min()
     }
 
     /// Sends a heartbeat to each subscriber that has replied recently. `is_idle` is true if no member needs
@@ -171,18 +171,18 @@ impl Heartbeats {
         asks_for_lease: bool,
     ) {
         let now = cx.now;
-        let lately = cx.lately();
-        self.subscribers.retain(|_, known| now.since(known.heard_at) < lately);
-        self.saver.take_if(|saver| !self.subscribers.contains_key(saver));
+        let window = cx.activity_window();
+        self.subscribers.retain(|_, subscriber| now.since(subscriber.heard_at) < window);
+        self.save_turn.take_if(|holder| !self.subscribers.contains_key(holder));
         // The timestamp identifies the heartbeat, so it must rise even if the clock has not.
-        self.last = now.max(Instant(self.last.0 + 1));
+        self.last_sent_at = now.max(Instant(self.last_sent_at.0 + 1));
         self.next_at = now + cx.heartbeat_period();
         if is_idle {
             RareBranch::Rested.reached();
             self.idle_at = Some(now);
         }
         let heartbeat = Heartbeat {
-            at: self.last,
+            at: self.last_sent_at,
             accepted: cx.accepted.decree(),
             chosen: if proposer.is_established(cx) { cx.passed } else { Decree::ZERO },
             fence: proposer.fence(cx).unwrap_or_default(),
@@ -190,32 +190,33 @@ impl Heartbeats {
             may_save: false,
         };
         for member in self.subscribers.keys().copied() {
-            let heartbeat = Heartbeat { may_save: self.saver == Some(member), ..heartbeat };
+            let heartbeat = Heartbeat { may_save: self.save_turn == Some(member), ..heartbeat };
             out.send(cx, Destination::Peer(member), Named::Heartbeat(cx.term_header(), heartbeat));
         }
     }
 
     /// Announces the chosen decrees to the members that subscribe to heartbeats. A member that waits for its
     /// forwarded requests is told at once, and the others are told after `CHOSEN_DELAY`.
-    pub(super) fn tell_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
-        let Heartbeats { subscribers, told, tells_at, .. } = self;
+    pub(super) fn announce_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let passed = cx.passed;
-        if passed <= *told {
+        if passed <= self.announced_to_all {
             return;
         }
+        let announce_at = *self.announce_at.get_or_insert(cx.now + CHOSEN_DELAY);
         // The commit of the fence is announced at once, because it settles the requests that members have
         // forwarded to an earlier primary.
-        let is_due =
-            cx.now >= *tells_at.get_or_insert(cx.now + CHOSEN_DELAY) || Some(passed) == proposer.fence(cx);
-        for (member, known) in subscribers.iter_mut() {
-            if known.told < passed && (is_due || known.awaits > known.told.max(*told)) {
-                known.told = passed;
+        let is_due_for_all = cx.now >= announce_at || Some(passed) == proposer.fence(cx);
+
+        for (member, subscriber) in self.subscribers.iter_mut() {
+            let awaits_commit = subscriber.forwarded_decree > subscriber.announced.max(self.announced_to_all);
+            if subscriber.announced < passed && (is_due_for_all || awaits_commit) {
+                subscriber.announced = passed;
                 out.send(cx, Destination::Peer(*member), Named::Chosen(cx.term_header(), passed));
             }
         }
-        if is_due {
-            *told = passed;
-            *tells_at = None;
+        if is_due_for_all {
+            self.announced_to_all = passed;
+            self.announce_at = None;
         }
     }
 }

@@ -29,13 +29,13 @@ impl Snapshot {
 
     /// Compares the state after a call of the engine with the state before it, and checks the new state.
     pub(super) fn check(&self, engine: &Engine) {
-        let now = Snapshot::of(engine);
-        assert!(now.promised >= self.promised, "promises never fall [PROTO-14]");
-        assert!(now.passed >= self.passed, "passed decrees never fall [PROTO-138]");
-        assert!(now.executed >= self.executed, "executed decrees never fall [PROTO-138]");
-        assert!(now.version >= self.version, "the version never falls [PROTO-43]");
-        assert!(now.configuration >= self.configuration, "configurations never fall [PROTO-141]");
-        assert!(now.defunct >= self.defunct, "the defunct number never falls");
+        let after = Snapshot::of(engine);
+        assert!(after.promised >= self.promised, "promises never fall [PROTO-14]");
+        assert!(after.passed >= self.passed, "passed decrees never fall [PROTO-138]");
+        assert!(after.executed >= self.executed, "executed decrees never fall [PROTO-138]");
+        assert!(after.version >= self.version, "the version never falls [PROTO-43]");
+        assert!(after.configuration >= self.configuration, "configurations never fall [PROTO-141]");
+        assert!(after.defunct >= self.defunct, "the defunct number never falls");
         check_state(engine);
     }
 }
@@ -64,6 +64,6 @@ fn check_state(engine: &Engine) {
         Role::Inactive => assert!(!engine.learner.is_learning(), "an inactive replica learns nothing"),
         Role::Secondary | Role::Initializing => {}
     }
-    let queues = engine.proposer.is_primary() || engine.cx.role == Role::Primary;
-    assert!(queues || !engine.proposer.has_queued_votes(), "only a primary queues votes");
+    let may_queue = engine.proposer.is_primary() || engine.cx.role == Role::Primary;
+    assert!(may_queue || !engine.proposer.has_queued_votes(), "only a primary queues votes");
 }

@@ -19,16 +19,16 @@ use crate::wire::{Header, InquiryResponse, Named};
 #[derive(Debug, Default)]
 pub(super) struct LaggingMembers {
     /// The first decree that each lagging member may ask this replica for.
-    needs: BTreeMap<MemberId, Decree>,
+    first_needed_decrees: BTreeMap<MemberId, Decree>,
     /// When to ask the lagging members how far their logs reach.
-    ask_at: Instant,
+    poll_at: Instant,
     /// The disk is full, so the next call of the engine stops keeping log files for lagging members.
-    lacks_space: bool,
+    disk_is_full: bool,
 }
 
 impl LaggingMembers {
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (!self.needs.is_empty()).then_some(self.ask_at)
+        (!self.first_needed_decrees.is_empty()).then_some(self.poll_at)
     }
 
     /// Marks the sender of a status query as lagging if its log ends at or before this replica's checkpoint.
@@ -39,9 +39,9 @@ impl LaggingMembers {
         from: &Origin,
         query: &Header,
     ) {
-        let checkpoint = checkpoints.current().0;
-        let lags = checkpoint > Decree::ZERO && query.decree <= checkpoint;
-        if lags && from.direction == Direction::Inbound && cx.is_peer(query.member, from) {
+        let checkpoint = checkpoints.newest_decree();
+        let is_lagging = checkpoint > Decree::ZERO && query.decree <= checkpoint;
+        if is_lagging && from.direction == Direction::Inbound && cx.is_peer(query.member, from) {
             self.keep_logs_for(cx, checkpoints, query.member, query.decree);
         }
     }
@@ -55,11 +55,11 @@ impl LaggingMembers {
         member: MemberId,
         decree: Decree,
     ) {
-        let first = cx.log.min_decree().min(checkpoints.current().0.next());
-        if self.needs.is_empty() {
-            self.ask_at = cx.now;
+        let oldest_available = cx.log.min_decree().min(checkpoints.newest_decree().next());
+        if self.first_needed_decrees.is_empty() {
+            self.poll_at = cx.now;
         }
-        self.needs.insert(member, decree.max(first));
+        self.first_needed_decrees.insert(member, decree.max(oldest_available));
     }
 
     /// Updates a lagging member's position from its reply, even if that member is in another configuration.
@@ -69,28 +69,30 @@ impl LaggingMembers {
         if response.number != 0 || !cx.is_peer(header.member, from) {
             return;
         }
-        let works = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
-        if works.contains(&response.status.state) && header.configuration == cx.configuration.number {
-            self.needs.remove(&header.member);
-        } else if let Some(needs) = self.needs.get_mut(&header.member) {
-            *needs = header.decree.max(*needs);
+        let caught_up_roles = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
+        if caught_up_roles.contains(&response.status.state) && header.configuration == cx.configuration.number
+        {
+            self.first_needed_decrees.remove(&header.member);
+        } else if let Some(needed) = self.first_needed_decrees.get_mut(&header.member) {
+            *needed = header.decree.max(*needed);
         }
     }
 
     pub(super) const fn on_disk_full(&mut self) {
-        self.lacks_space = true;
+        self.disk_is_full = true;
     }
 
     /// Stops keeping old log files for members that have left the set. If the disk is full, stops keeping
     /// them for any member, and returns true.
     pub(super) fn prune(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) -> bool {
-        let is_full = mem::take(&mut self.lacks_space);
-        if self.needs.is_empty() || cx.stopped {
+        let is_full = mem::take(&mut self.disk_is_full);
+        if self.first_needed_decrees.is_empty() || cx.stopped {
             return false;
         }
-        self.needs.retain(|member, _| cx.role != Role::Inactive && cx.peers.contains_key(member));
+        self.first_needed_decrees
+            .retain(|member, _| cx.role != Role::Inactive && cx.peers.contains_key(member));
         if is_full {
-            self.give_up(cx, out, checkpoints, 0);
+            self.drop_members_beyond(cx, out, checkpoints, 0);
         }
         is_full
     }
@@ -99,8 +101,8 @@ impl LaggingMembers {
     /// position only on request, and because a secondary does not see other members' acknowledgements.
     pub(super) fn poll(&mut self, cx: &Context, out: &mut Emitter) {
         if !cx.stopped && is_due(self.deadline(), cx.now) {
-            self.ask_at = cx.now + cx.settings.initialize_retry_interval;
-            for member in self.needs.keys() {
+            self.poll_at = cx.now + cx.settings.initialize_retry_interval;
+            for member in self.first_needed_decrees.keys() {
                 out.send(cx, Destination::Peer(*member), Named::Inquiry(Header::anonymous(cx.version), 0));
             }
         }
@@ -117,31 +119,37 @@ impl LaggingMembers {
         // The limit on the log bytes kept for lagging members grows with the checkpoint's size. That is
         // enough for any member that copies the checkpoint faster than the set writes, because the log then
         // grows by less than the checkpoint's size during the copy.
-        self.give_up(
-            cx,
-            out,
-            checkpoints,
-            cx.settings.spare_logs.max(checkpoints.current().1.saturating_mul(2)),
-        );
-        let own = needed_by_restart(cx, checkpoints);
-        let needed = self.needs.values().copied().fold(own, Decree::min);
-        if cx.log.len_between(needed, own) > 0 {
+        let max_kept_bytes = cx.settings.spare_logs.max(checkpoints.newest_size().saturating_mul(2));
+        self.drop_members_beyond(cx, out, checkpoints, max_kept_bytes);
+
+        let for_restart = needed_by_restart(cx, checkpoints);
+        let needed = self.first_needed_decrees.values().copied().fold(for_restart, Decree::min);
+        if cx.log.len_between(needed, for_restart) > 0 {
             RareBranch::LogsKept.reached();
         }
         needed
     }
 
     /// Stops keeping old log files for any lagging member that needs more than `limit` bytes of them.
-    fn give_up(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing, limit: u64) {
+    fn drop_members_beyond(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        checkpoints: &Checkpointing,
+        limit: u64,
+    ) {
         let log = &cx.log;
-        let own = needed_by_restart(cx, checkpoints);
-        let lost = self.needs.extract_if(.., |_, needs| log.len_between(*needs, own) > limit);
-        for (member, _) in lost {
+        let for_restart = needed_by_restart(cx, checkpoints);
+        let too_far_behind = self
+            .first_needed_decrees
+            .extract_if(.., |_, needed| log.len_between(*needed, for_restart) > limit);
+        for (member, _) in too_far_behind {
             out.report(Report::CannotGain(member));
         }
     }
 }
 
+/// The oldest decree that this replica must replay from its log after a restart.
 fn needed_by_restart(cx: &Context, checkpoints: &Checkpointing) -> Decree {
-    checkpoints.current().0.min(cx.executed).next()
+    checkpoints.newest_decree().min(cx.executed).next()
 }

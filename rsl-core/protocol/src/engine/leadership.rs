@@ -31,12 +31,12 @@ const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
 /// The shortest pause before the next round of status queries, while this replica waits for votes to reach
 /// the disks of other members.
-const SHORTEST_ROUND: Duration = Duration::from_millis(2);
+const MIN_ROUND_PAUSE: Duration = Duration::from_millis(2);
 
 /// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see
 /// `yields`). The limit applies even if the failed primary still has log entries that no other member has
 /// fetched.
-const MOST_PAUSES: u32 = 16;
+const MAX_YIELD_FACTOR: u32 = 16;
 
 /// A pending call of `AttemptPromotion`, which asks this replica to become primary. The call stays valid for
 /// one election delay, or until a Prepare is sent [HARD-332]. The legacy library instead drops the call if
@@ -44,19 +44,34 @@ const MOST_PAUSES: u32 = 16;
 #[derive(Debug)]
 struct Promotion {
     /// When to ask the other members for their status again.
-    again_at: Instant,
+    retry_at: Instant,
     /// When this request to become primary expires.
-    until: Instant,
+    expires_at: Instant,
     /// Set if the primary requested this takeover. The request expires when the primary proposes another
     /// vote.
-    is_asked: bool,
+    is_take_over: bool,
+}
+
+/// Another candidate's Prepare, which arrived while this replica waited for status replies.
+#[derive(Debug)]
+struct Rival {
+    from: Origin,
+    prepare: Prepare,
+    received_at: Instant,
+}
+
+/// The sender of the last vote that arrived while this replica was catching up.
+#[derive(Clone, Copy, Debug)]
+struct LivePrimary {
+    member: MemberId,
+    next_vote_due_at: Instant,
 }
 
 /// The timers, the candidacy and the quorum check of this replica.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     timer: ElectionTimer,
-    check: QuorumCheck,
+    quorum_check: QuorumCheck,
     traffic: Traffic,
     /// Call an election at once, without waiting for the election timer.
     is_forced: bool,
@@ -69,28 +84,25 @@ pub(super) struct Leadership {
     failed_at: Option<Instant>,
     /// Set if this replica has rejected a candidate for having an older log. Cleared when this replica
     /// becomes a candidate.
-    has_refused: bool,
+    has_refused_candidate: bool,
     /// The time of each voter's latest answer. Only answers that arrived after this replica failed as primary
     /// are recorded.
     answered_at: BTreeMap<MemberId, Instant>,
     /// When an initializing replica next asks the other members for their status. `None` while the replica
     /// waits for a fetch to end or for the application to reply.
     status_round_at: Option<Instant>,
-    /// The Prepare with the highest ballot that arrived while this replica waited for status replies, with
-    /// its origin and its arrival time.
-    rival: Option<(Origin, Prepare, Instant)>,
+    /// The competing candidate with the highest ballot.
+    rival: Option<Rival>,
     /// The id of the unanswered `CanBecomePrimary` question to the application. A change of role or
     /// configuration cancels the question.
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
     candidate: Option<Candidate>,
     /// With [fast fail-over](failover), the last pause between two tries of an election step.
-    pause: Duration,
+    retry_pause: Duration,
     /// The members whose connection has closed since the last call of the engine.
     closed: BTreeSet<MemberId>,
-    /// The sender of the last vote that arrived while this replica was catching up, and when that sender's
-    /// next vote is due.
-    live_primary: Option<(MemberId, Instant)>,
+    live_primary: Option<LivePrimary>,
 }
 
 impl Leadership {
@@ -111,34 +123,41 @@ impl Leadership {
         self.is_forced = true;
     }
 
-    /// Requests an immediate election, with retries until the time `patience` has passed [PROTO-122].
-    pub(super) fn attempt_promotion(&mut self, cx: &Context, patience: Duration) {
-        if cx.is_member() && !cx.configuration.members.voters().any(|node| node.id == cx.settings.member) {
+    /// Requests an immediate election, with retries until the time `timeout` has passed [PROTO-122].
+    pub(super) fn attempt_promotion(&mut self, cx: &Context, timeout: Duration) {
+        let is_listed_as_voter = cx.configuration.members.voters().any(|node| node.id == cx.settings.member);
+        if cx.is_member() && !is_listed_as_voter {
             return;
         }
         self.is_forced = true;
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
-            let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
-            self.promotion = Some(Promotion { again_at, until: cx.now + patience, is_asked: false });
+            let retry_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
+            self.promotion = Some(Promotion { retry_at, expires_at: cx.now + timeout, is_take_over: false });
         }
     }
 
     /// Handles the primary's request that this replica become the next primary. The request expires after
-    /// `patience`.
-    pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
+    /// `timeout`.
+    pub(super) fn take_over(&mut self, cx: &Context, timeout: Duration) {
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
-            self.attempt_promotion(cx, patience);
+            self.attempt_promotion(cx, timeout);
             if let Some(promotion) = &mut self.promotion {
-                promotion.is_asked = true;
+                promotion.is_take_over = true;
             }
         }
     }
 
-    /// Forgets the request to take over when it has expired, or when the primary has sent a further vote.
-    pub(super) fn expire_take_over(&mut self, cx: &Context, has_next_vote: bool) {
-        let is_void =
-            |promotion: &mut Promotion| promotion.is_asked && (has_next_vote || promotion.until <= cx.now);
-        if self.promotion.take_if(is_void).is_some() {
+    /// Forgets the primary's request to take over, if that request has expired.
+    pub(super) fn expire_take_over(&mut self, cx: &Context) {
+        if self.promotion.as_ref().is_some_and(|promotion| promotion.expires_at <= cx.now) {
+            self.cancel_take_over();
+        }
+    }
+
+    /// Forgets the primary's request to take over, if there is one.
+    pub(super) fn cancel_take_over(&mut self) {
+        if self.promotion.as_ref().is_some_and(|promotion| promotion.is_take_over) {
+            self.promotion = None;
             self.is_forced = false;
         }
     }
@@ -154,19 +173,25 @@ impl Leadership {
     /// holds its last proposals, because those undelivered entries would let it win every election. The
     /// longer wait applies only if the other members can form a majority without this replica [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
-        let shortest = 2 * cx.majority_timeout();
-        let answers = |member: &MemberId| {
-            self.answered_at.get(member).is_some_and(|at| cx.now.since(*at) < shortest + cx.election_delay)
+        let Some(failed_at) = self.failed_at else { return false };
+        if self.is_forced || cx.decides_alone() {
+            return false;
+        }
+
+        let min_wait = 2 * cx.majority_timeout();
+        let has_answered_recently = |member: &MemberId| {
+            self.answered_at.get(member).is_some_and(|at| cx.now.since(*at) < min_wait + cx.election_delay)
         };
-        let is_needed = self.has_refused || cx.voters().filter(answers).count() <= cx.others_needed();
-        let pause = shortest * if is_alone_ahead && !is_needed { MOST_PAUSES } else { 1 };
-        self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
+        let others_are_majority = cx.voters().filter(has_answered_recently).count() > cx.others_needed();
+        let others_can_elect = others_are_majority && !self.has_refused_candidate;
+        let wait = if is_alone_ahead && others_can_elect { min_wait * MAX_YIELD_FACTOR } else { min_wait };
+        cx.now.since(failed_at) < wait
     }
 
     /// Records that this replica has rejected a candidate for having an older log. With the legacy timers,
     /// such a candidate keeps trying for a long time, even if it cannot win without this replica.
     pub(super) const fn on_refused_candidate(&mut self) {
-        self.has_refused = true;
+        self.has_refused_candidate = true;
     }
 
     /// Queries the other members' status again if a call of `AttemptPromotion` has not made this replica a
@@ -175,11 +200,11 @@ impl Leadership {
         if cx.role != Role::Secondary {
             return;
         }
-        self.promotion.take_if(|promotion| promotion.until <= cx.now);
-        if self.promotion.as_ref().is_some_and(|promotion| promotion.again_at <= cx.now) {
-            let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
+        self.promotion.take_if(|promotion| promotion.expires_at <= cx.now);
+        if self.promotion.as_ref().is_some_and(|promotion| promotion.retry_at <= cx.now) {
+            let retry_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
             if let Some(promotion) = &mut self.promotion {
-                promotion.again_at = again_at;
+                promotion.retry_at = retry_at;
             }
             self.is_forced = true;
         }
@@ -192,8 +217,8 @@ impl Leadership {
     /// Returns when this secondary starts its next round of status queries: when its election timer fires, or
     /// when it retries a request to become primary.
     pub(super) fn election_deadline(&self) -> Option<Instant> {
-        let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
-        self.timer.deadline().into_iter().chain(again).min()
+        let retry_at = self.promotion.as_ref().map(|promotion| promotion.retry_at);
+        [self.timer.deadline(), retry_at].into_iter().flatten().min()
     }
 
     /// Reschedules an election that could not start. The retry is due at `lease_end` if that is set, and
@@ -204,10 +229,10 @@ impl Leadership {
         subscription: &Subscription,
         lease_end: Option<Instant>,
     ) {
-        let longest =
+        let max_pause =
             if cx.settings.fast_failover { cx.heartbeat_period() } else { cx.settings.heartbeat_interval };
-        let again_at = cx.now + self.next_pause(cx, longest);
-        self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
+        let retry_at = cx.now + self.next_pause(cx, max_pause);
+        self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(retry_at) });
     }
 
     /// Handles a change of role. Resets the candidacy, the pending `CanBecomePrimary` question and the round
@@ -219,15 +244,18 @@ impl Leadership {
             let begins_configuration = cx.configuration.number > 1 && cx.accepted.ballot() == Ballot::EMPTY;
             self.is_planned = self.is_forced || begins_configuration;
         }
-        // A candidate that has failed needs a pre-vote for its next attempt, even if the first attempt was
-        // forced.
-        if matches!(cx.role, Role::Secondary | Role::Primary)
-            || (cx.role == Role::Preparing && cx.settings.fast_failover)
-        {
+        let ends_forced_election = match cx.role {
+            Role::Secondary | Role::Primary => true,
+            // A candidate that has failed needs a pre-vote for its next attempt, even if the first attempt
+            // was forced.
+            Role::Preparing => cx.settings.fast_failover,
+            Role::Inactive | Role::Initializing => false,
+        };
+        if ends_forced_election {
             self.is_forced = false;
         }
         if matches!(cx.role, Role::Preparing | Role::Primary) {
-            self.pause = Duration::ZERO;
+            self.retry_pause = Duration::ZERO;
         }
     }
 
@@ -251,8 +279,9 @@ impl Leadership {
 
     /// Schedules the next round of status queries after `pause`, unless a round is already due earlier.
     pub(super) fn hasten_round(&mut self, cx: &Context, pause: Duration) {
-        let at = cx.now + pause.max(SHORTEST_ROUND);
-        self.status_round_at = Some(self.status_round_at.map_or(at, |due| due.min(at)));
+        let round_at = cx.now + pause.max(MIN_ROUND_PAUSE);
+        self.status_round_at =
+            Some(self.status_round_at.map_or(round_at, |scheduled| scheduled.min(round_at)));
     }
 
     pub(super) fn status_round_is_due(&self, cx: &Context) -> bool {
@@ -261,26 +290,29 @@ impl Leadership {
 
     /// Buffers another candidate's Prepare, unless a recent one with a higher ballot is buffered already.
     pub(super) fn keep_rival(&mut self, cx: &Context, from: &Origin, prepare: &Prepare) {
-        self.rival.take_if(|(_, known, at)| {
-            known.header.ballot <= prepare.header.ballot || cx.now.since(*at) >= cx.election_delay
-        });
-        self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
+        if let Some(known) = &self.rival
+            && known.prepare.header.ballot > prepare.header.ballot
+            && cx.now.since(known.received_at) < cx.election_delay
+        {
+            return;
+        }
+        self.rival = Some(Rival { from: *from, prepare: prepare.clone(), received_at: cx.now });
     }
 
     /// Whether another candidate's Prepare arrived while this replica waited for status replies, and this
     /// replica has not promised that ballot yet.
     pub(super) fn has_rival(&self, cx: &Context) -> bool {
-        self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
+        self.rival.as_ref().is_some_and(|rival| rival.prepare.header.ballot > cx.promised)
     }
 
     /// Removes and returns another candidate's Prepare, which was buffered while this replica waited for
     /// status replies. Returns `None` if that Prepare is stale [V7-57].
     pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
-        let (from, prepare, at) = self.rival.take()?;
-        let is_open =
+        let Rival { from, prepare, received_at } = self.rival.take()?;
+        let is_current =
             prepare.header.ballot > cx.promised && prepare.header.configuration == cx.configuration.number;
-        (is_open && cx.now.since(at) < cx.settings.prepare_retry_interval.max(cx.election_delay))
-            .then_some((from, prepare))
+        let max_age = cx.settings.prepare_retry_interval.max(cx.election_delay);
+        if is_current && cx.now.since(received_at) < max_age { Some((from, prepare)) } else { None }
     }
 
     /// Asks the application whether this replica may become primary.
@@ -309,7 +341,8 @@ impl Leadership {
     /// primary. This happens while a primary is re-elected with a higher ballot, and while a sole member
     /// moves to another single-member configuration [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
-        proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
+        let succeeds_itself = cx.decides_alone() && self.awaits_application();
+        proposer.is_primary() && (self.candidate.is_some() || succeeds_itself)
     }
 
     pub(super) fn check_invariants(&self, cx: &Context) {

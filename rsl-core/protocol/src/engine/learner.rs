@@ -3,6 +3,7 @@
 mod linked;
 mod records;
 mod silent;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
@@ -14,9 +15,8 @@ use super::context::{Context, Role};
 use super::effect::{Effect, FetchId, FetchKind};
 use super::emitter::Emitter;
 use super::input::FetchOutcome;
-use super::prng::Prng;
 use super::report::Report;
-use super::window::{LogWindow, Newest};
+use super::window::Newest;
 use crate::types::{Decree, MemberId, Position};
 use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 
@@ -32,7 +32,7 @@ const MAX_EMPTY_ANSWERS: u32 = 2;
 struct MemberStatus {
     member: MemberId,
     /// The address where the member serves its log.
-    learn: SocketAddrV4,
+    learn_address: SocketAddrV4,
     /// The newest vote that the member has accepted.
     newest: Newest,
     /// How long ago the member received its newest vote, in milliseconds.
@@ -46,13 +46,13 @@ struct MemberStatus {
 pub(super) struct Source {
     pub(super) member: MemberId,
     /// The address where the member serves its log.
-    pub(super) learn: SocketAddrV4,
+    pub(super) learn_address: SocketAddrV4,
     pub(super) log: LogRange,
 }
 
 impl MemberStatus {
     const fn source(&self) -> Source {
-        Source { member: self.member, learn: self.learn, log: self.log }
+        Source { member: self.member, learn_address: self.learn_address, log: self.log }
     }
 }
 
@@ -63,16 +63,27 @@ pub(super) enum RoundOutcome {
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can serve a newer log or checkpoint. `is_led` is true if the set nevertheless seems to have
-    /// a primary: a member reports a higher decree than this replica has, and votes for later decrees are
-    /// arriving.
+    /// No member can serve a newer log or checkpoint. `primary_is_active` is true if the set nevertheless
+    /// seems to have a primary: a member reports a higher decree than this replica has, and votes for later
+    /// decrees are arriving.
     UpToDate {
-        is_led: bool,
+        primary_is_active: bool,
     },
 }
 
+/// How a fetch of votes has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FetchEnd {
+    /// The fetch has reached its goal.
+    CaughtUp,
+    /// The source has no records that this replica can use.
+    NoUsableRecords,
+    /// The stream has ended or failed before the goal.
+    Incomplete,
+}
+
 /// The next action when a log fetch ends without closing the gap between the log and the cached votes.
-pub(super) enum Sequel {
+pub(super) enum Retry {
     NewRound,
     OtherSource,
 }
@@ -85,28 +96,37 @@ struct Learning {
     /// The decree of the newest checkpoint of the member that this replica fetches from.
     checkpoint: Decree,
     /// The vote that the member being fetched from holds for this replica's last committed decree.
-    base: Option<Vote>,
+    source_base: Option<Vote>,
     /// The decree of the last fetched vote that has a `Link` to its predecessor.
-    reached: Option<Decree>,
+    last_linked: Option<Decree>,
     /// The decree of the oldest cached vote. The fetch may end when it reaches this decree, because the cache
     /// continues from there.
-    need: Option<Decree>,
-    /// The position of the last vote or reconfiguration decision that the transfer has delivered.
-    last: Option<Position>,
+    goal: Option<Decree>,
+    /// The position of the last unlinked vote or reconfiguration decision that the transfer has delivered.
+    last_unlinked: Option<Position>,
     /// The decree and ballot of the newest accepted vote when the fetch started.
     started_at: Position,
     /// The decree of the last fetched vote that has no `Link` to its predecessor. Set only if the local log
     /// has the same value for that decree, under any ballot.
-    same_value: Option<Decree>,
+    matching_decree: Option<Decree>,
     /// The proposer of the last fetched vote, if the local log has a different value for the same decree and
     /// ballot. Such a conflict need not be an error. One of the two votes may have been constructed by a
     /// replica that was catching up, and a vote with a higher ballot then replaces both [XFER-16].
-    conflict: Option<MemberId>,
+    conflicting_proposer: Option<MemberId>,
     /// Buffers fetched votes that have a `Link` to their predecessor and are not in the local log. They are
     /// accepted once the last buffered vote is newer than the newest local vote [V7-18].
     pending: VecDeque<Vote>,
     /// The total length of the votes in `pending`, in bytes.
     pending_len: u64,
+}
+
+/// A running copy of a checkpoint that will replace this replica's state.
+#[derive(Clone, Copy, Debug)]
+struct Copying {
+    fetch: FetchId,
+    source: MemberId,
+    /// The decree that the source has announced for the checkpoint.
+    decree: Decree,
 }
 
 /// The state of catching up: the members' replies to this round of status queries, and the transfer chosen
@@ -121,12 +141,11 @@ pub(super) struct Learner {
     failed_copies: BTreeSet<MemberId>,
     /// For each member, the number of fetches from it that returned nothing. Cleared when a fetch makes
     /// progress.
-    empty: BTreeMap<MemberId, u32>,
+    empty_fetches: BTreeMap<MemberId, u32>,
     /// The running transfer of votes, if any.
     learning: Option<Learning>,
-    /// The running copy of a checkpoint that will replace this replica's state. The tuple holds the transfer
-    /// id, the source member, and the checkpoint's announced decree.
-    copying: Option<(FetchId, MemberId, Decree)>,
+    /// The running copy of a checkpoint, if any.
+    copying: Option<Copying>,
     silent: SilentSources,
 }
 
@@ -146,19 +165,33 @@ impl Learner {
 
     /// Records that the source of `fetch` has timed out.
     pub(super) fn on_silence(&mut self, cx: &Context, fetch: FetchId) {
-        let learning = self.learning.as_ref().map(|learning| (learning.fetch, learning.source));
-        let copying = self.copying.map(|(fetch, source, _)| (fetch, source));
-        if let Some((_, source)) = learning.or(copying).filter(|(running, _)| *running == fetch) {
+        if let Some((running, source)) = self.running_transfer()
+            && running == fetch
+        {
             self.silent.add(cx, source);
         }
     }
 
+    /// The id and the source of the running transfer, whether of votes or of a checkpoint.
+    fn running_transfer(&self) -> Option<(FetchId, MemberId)> {
+        match &self.learning {
+            Some(learning) => Some((learning.fetch, learning.source)),
+            None => self.copying.map(|copying| (copying.fetch, copying.source)),
+        }
+    }
+
     /// Cancels the running fetch, and marks the member that served it as unresponsive. Does nothing if
-    /// `member` serves the fetch. Returns true if a fetch was cancelled.
-    pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
-        let source = self.learning.as_ref().map(|learning| learning.source);
-        let source = source.or(self.copying.map(|(_, source, _)| source));
-        let Some(source) = source.filter(|source| *source != member) else { return false };
+    /// `candidate` serves the fetch. Returns true if a fetch was cancelled.
+    pub(super) fn cancel_transfer_for_election(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        candidate: MemberId,
+    ) -> bool {
+        let Some((_, source)) = self.running_transfer() else { return false };
+        if source == candidate {
+            return false;
+        }
         self.silent.give_up(cx, source);
         self.abandon_transfer(out);
         true
@@ -170,8 +203,8 @@ impl Learner {
     }
 
     /// Returns true if the log of `source` may still hold the entries that this replica needs.
-    pub(super) fn has_log(&self, source: MemberId) -> bool {
-        self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)
+    pub(super) fn may_have_log(&self, source: MemberId) -> bool {
+        self.empty_fetches.get(&source).is_none_or(|count| *count < MAX_EMPTY_ANSWERS)
     }
 
     /// Whether `member` has answered in the current round of status queries.
@@ -186,27 +219,30 @@ impl Learner {
 
     /// Returns the members that have not heard from a primary for at least `time`.
     pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
-        let has_lost =
+        let has_lost_primary =
             move |answer: &&MemberStatus| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
-        self.answers.values().filter(has_lost).map(|answer| answer.member)
+        self.answers.values().filter(has_lost_primary).map(|answer| answer.member)
     }
 
     /// Returns true if this replica proposed its newest vote itself and, according to the replies to the
     /// current round of status queries, no majority holds that vote.
     pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
         let own = cx.newest();
-        let lacks_it = |theirs: &Newest| {
-            theirs.is_behind(&own) || (!own.is_linked && theirs.position.is_lower(&own.position))
+        if own.position.ballot.member != cx.settings.member {
+            return false;
+        }
+        let holds_own_vote = |answer: &&MemberStatus| {
+            let has_older_vote = !own.is_linked && answer.newest.position.is_lower(&own.position);
+            let is_behind = answer.newest.is_behind(&own) || has_older_vote;
+            cx.is_voter(answer.member) && !is_behind
         };
-        let has_it = |answer: &&MemberStatus| cx.is_voter(answer.member) && !lacks_it(&answer.newest);
-        cx.accepted.ballot().member == cx.settings.member
-            && self.answers.values().filter(has_it).count() < cx.others_needed()
+        self.answers.values().filter(holds_own_vote).count() < cx.others_needed()
     }
 
     /// Returns the shortest time since receiving a vote that any member has reported in its status reply.
-    pub(super) fn youngest_vote(&self) -> Duration {
-        let youngest = self.answers.values().map(|answer| answer.received_ago).min();
-        Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
+    pub(super) fn newest_vote_age(&self) -> Duration {
+        let age_ms = self.answers.values().map(|answer| answer.received_ago).min();
+        Duration::from_millis(age_ms.unwrap_or(i64::MAX).max(0).unsigned_abs())
     }
 
     /// Whether a transfer of votes is running. A configuration change among the fetched records does not end
@@ -220,167 +256,25 @@ impl Learner {
         self.learning.as_ref().is_some_and(|learning| learning.fetch == fetch)
     }
 
-    /// Records a member's status reply for this round. `learn` is the address of the member's learn port.
-    pub(super) fn note_answer(&mut self, cx: &Context, learn: SocketAddrV4, response: &StatusResponse) {
+    /// Records a member's status reply for this round.
+    pub(super) fn note_answer(
+        &mut self,
+        cx: &Context,
+        learn_address: SocketAddrV4,
+        response: &StatusResponse,
+    ) {
         let member = response.header.member;
         let newest = cx.newest_in(&response.header);
         self.answers.insert(
             member,
             MemberStatus {
                 member,
-                learn,
+                learn_address,
                 newest,
                 received_ago: response.last_received_ago,
                 log: response.log,
             },
         );
-    }
-
-    /// Evaluates the status replies, and chooses the member to fetch from. `cached` is the decree of the
-    /// oldest vote in the cache [XFER-10].
-    pub(super) fn judge_round(
-        &mut self,
-        cx: &Context,
-        out: &mut Emitter,
-        prng: &mut Prng,
-        claims: &mut Claims,
-        window: &LogWindow,
-        cached: Option<Decree>,
-    ) -> RoundOutcome {
-        // If the members that claim to be ahead cannot serve anything, ignore them and choose again.
-        loop {
-            match self.choose_source(cx, prng, claims, window, cached) {
-                Ok(outcome) => return outcome,
-                Err(unproved) => {
-                    for answer in unproved {
-                        claims.back_off(
-                            cx,
-                            out,
-                            answer.member,
-                            Subject::Position,
-                            Claim::Position(answer.newest.position),
-                        );
-                    }
-                }
-            }
-        }
-    }
-
-    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, the
-    /// error holds the status replies of the members that are ahead. A member is ignored for a while if it
-    /// failed to serve the entries that it reported [HARD-391].
-    fn choose_source(
-        &mut self,
-        cx: &Context,
-        prng: &mut Prng,
-        claims: &Claims,
-        window: &LogWindow,
-        cached: Option<Decree>,
-    ) -> Result<RoundOutcome, Vec<MemberStatus>> {
-        let current = cx.accepted.position();
-        // First separate the answers that count from those of members that are ahead but ignored. A member is
-        // silent if a recent fetch from it has timed out.
-        let split = |takes_silent: bool| -> (Vec<MemberStatus>, Vec<MemberStatus>) {
-            self.answers.values().copied().partition(|answer| {
-                !window.is_ahead(cx, &answer.newest)
-                    || (claims.may_act_on(cx, answer.member, Subject::Position)
-                        && (takes_silent || !self.avoids(cx, answer.member)))
-            })
-        };
-        let is_majority = |answers: &[MemberStatus]| {
-            answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
-        };
-        // The logs of any majority together hold all chosen votes. So this replica need not wait for a member
-        // that timed out in a fetch, if the other members that answered form a majority with this
-        // replica [XFER-53].
-        let (mut answers, mut ignored) = split(false);
-        if !is_majority(&answers) {
-            (answers, ignored) = split(true);
-        } else if ignored.iter().any(|answer| self.avoids(cx, answer.member)) {
-            self.silent.wait_anew();
-        }
-        if self.is_busy() || !is_majority(&answers) {
-            return Ok(RoundOutcome::Undecided);
-        }
-        // `live` is the first cached vote that the log lacks. It shows that a primary is sending votes.
-        let live = cached.filter(|first| *first > current.decree);
-        let serves_log = |answer: &&MemberStatus| {
-            answer.log.min_decree_in_log <= asks_from(cx, window, answer) && self.has_log(answer.member)
-        };
-        let is_fresh = |answer: &&MemberStatus| !self.failed_logs.contains(&answer.member);
-        let ahead_of = |reference: Position| {
-            move |answer: &&MemberStatus| {
-                if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A member whose newest vote has a higher ballot may be ahead although its log is
-                    // shorter. So the length of its log matters only if the fetch must close the gap up to
-                    // the votes in this replica's cache.
-                    window.is_ahead(cx, &answer.newest)
-                        && (reference == current || answer.newest.position.decree >= reference.decree)
-                } else {
-                    answer.newest.position.is_higher(&reference)
-                }
-            }
-        };
-        let sources = |reference: Position| -> Vec<MemberStatus> {
-            answers.iter().filter(serves_log).filter(ahead_of(reference)).copied().collect()
-        };
-        let may_come = self.answers.len() < cx.peers.len();
-        // The best source is a log that reaches the cached votes, and the next best is any log that is ahead.
-        let mut usable = match live {
-            Some(first) => sources(Position::new(first.previous(), current.ballot)),
-            None => Vec::new(),
-        };
-        if usable.is_empty() {
-            usable = sources(current);
-        }
-        if !usable.is_empty() {
-            let fresh: Vec<MemberStatus> = usable.iter().filter(is_fresh).copied().collect();
-            let Some(best) = self.silent.best(cx, fresh, may_come) else {
-                return Ok(RoundOutcome::Undecided);
-            };
-            let answer = prng.choose(&best).ok_or(usable)?;
-            return Ok(RoundOutcome::FetchVotes(answer.source(), asks_from(cx, window, answer)));
-        }
-        // No log has the needed entries, so only a checkpoint can help.
-        let ahead: Vec<MemberStatus> = answers.iter().filter(ahead_of(current)).copied().collect();
-        if !ahead.is_empty() {
-            return self.choose_checkpoint(cx, prng, claims, window, &ahead, &answers).ok_or(ahead);
-        }
-        Ok(RoundOutcome::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
-    }
-
-    /// Chooses the newest checkpoint to copy, because the members that are ahead no longer have the log
-    /// records that this replica needs. Prefers one of those members as the source [HARD-379].
-    fn choose_checkpoint(
-        &mut self,
-        cx: &Context,
-        prng: &mut Prng,
-        claims: &Claims,
-        window: &LogWindow,
-        ahead: &[MemberStatus],
-        answers: &[MemberStatus],
-    ) -> Option<RoundOutcome> {
-        let from = window.learns_from(cx);
-        let fits = |answer: &&MemberStatus| {
-            let decree = answer.log.checkpointed_decree;
-            decree >= from
-                && decree > Decree::ZERO
-                && !self.failed_copies.contains(&answer.member)
-                && claims.may_act_on(cx, answer.member, Subject::Checkpoint)
-        };
-        let is_ahead = ahead.iter().any(|answer| fits(&answer));
-        let fitting = if is_ahead { ahead } else { answers }.iter().filter(fits).copied().collect();
-        let Some(mut candidates) = self.silent.best(cx, fitting, self.answers.len() < cx.peers.len()) else {
-            return Some(RoundOutcome::Undecided);
-        };
-        let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
-        candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
-        if candidates.is_empty() {
-            // No member has a suitable checkpoint. Forget which members' log transfers came back empty, so
-            // that a later status round tries those members again [HARD-372].
-            self.empty.clear();
-        }
-        prng.choose(&candidates).map(|answer| RoundOutcome::CopyState(answer.source()))
     }
 
     /// Fetches the votes after the newest accepted one (LEARN in the specification) [XFER-14]. The replica
@@ -393,23 +287,23 @@ impl Learner {
         source: Source,
         decree: Decree,
     ) {
-        let Source { member: source, learn: from, log } = source;
+        let Source { member: source, learn_address: from, log } = source;
         assert!(!self.is_busy(), "one transfer at a time");
         assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
-        self.silent.ask(source);
+        self.silent.remove(source);
         let fetch = out.new_fetch();
         let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
         self.learning = Some(Learning {
             fetch,
             source,
             checkpoint: log.checkpointed_decree,
-            base: None,
-            reached: None,
-            need: acceptor.cache().first_decree(),
-            last: None,
+            source_base: None,
+            last_linked: None,
+            goal: acceptor.cache().first_decree(),
+            last_unlinked: None,
             started_at: cx.accepted.position(),
-            same_value: None,
-            conflict: None,
+            matching_decree: None,
+            conflicting_proposer: None,
             pending: VecDeque::new(),
             pending_len: 0,
         });
@@ -423,37 +317,37 @@ impl Learner {
         cx: &Context,
         out: &mut Emitter,
         claims: &mut Claims,
-        empty: bool,
-    ) -> Option<Sequel> {
+        end: FetchEnd,
+    ) -> Option<Retry> {
         let learning = self.learning.take()?;
-        if let Some(proposer) = learning.conflict {
+        if let Some(proposer) = learning.conflicting_proposer {
             out.report(Report::ConflictingVote(proposer));
         }
-        let advanced = cx.accepted.position() != learning.started_at;
+        let has_advanced = cx.accepted.position() != learning.started_at;
         // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The
         // replica then has to copy the source's checkpoint instead [XFER-54].
-        let is_stuck = cx.settings.stores_state
-            && (learning.last.is_some() || learning.reached.is_some())
-            && cx.accepted.decree() < learning.checkpoint
-            && !self.silent.has(learning.source);
-        if advanced {
-            self.empty.clear();
+        let has_delivered = learning.last_unlinked.is_some() || learning.last_linked.is_some();
+        let stopped_before_checkpoint = has_delivered && cx.accepted.decree() < learning.checkpoint;
+        let has_timed_out = self.silent.has(learning.source);
+        let is_stuck = cx.settings.stores_state && stopped_before_checkpoint && !has_timed_out;
+        if has_advanced {
+            self.empty_fetches.clear();
             claims.end_back_off(learning.source, Subject::Position);
-        } else if empty || is_stuck {
-            *self.empty.entry(learning.source).or_insert(0) += 1;
+        } else if end == FetchEnd::NoUsableRecords || is_stuck {
+            *self.empty_fetches.entry(learning.source).or_insert(0) += 1;
         }
-        if advanced || self.answers.is_empty() {
+        if has_advanced || self.answers.is_empty() {
             // Start a new status round, because choosing another source needs up-to-date status replies.
-            return Some(Sequel::NewRound);
+            return Some(Retry::NewRound);
         }
         self.failed_logs.insert(learning.source);
-        Some(Sequel::OtherSource)
+        Some(Retry::OtherSource)
     }
 
     pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
-        self.silent.ask(source.member);
-        let fetch = out.fetch_checkpoint(cx, source.learn, &source.log);
-        self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
+        self.silent.remove(source.member);
+        let fetch = out.fetch_checkpoint(cx, source.learn_address, &source.log);
+        self.copying = Some(Copying { fetch, source: source.member, decree: source.log.checkpointed_decree });
     }
 
     /// Ends the fetch of a checkpoint that was meant to replace this replica's state. Returns false if
@@ -467,10 +361,13 @@ impl Learner {
         fetch: FetchId,
         outcome: FetchOutcome,
     ) -> bool {
-        let Some((_, source, wanted)) = self.copying.take_if(|(id, ..)| *id == fetch) else { return false };
+        let Some(Copying { source, decree, .. }) = self.copying.take_if(|copying| copying.fetch == fetch)
+        else {
+            return false;
+        };
         if !matches!(outcome, FetchOutcome::CheckpointCopied { .. }) {
             self.failed_copies.insert(source);
-            claims.back_off(cx, out, source, Subject::Checkpoint, Claim::Checkpoint(wanted));
+            claims.back_off(cx, out, source, Subject::Checkpoint, Claim::Checkpoint(decree));
         }
         true
     }
@@ -478,36 +375,11 @@ impl Learner {
     /// Cancels the running fetch from another member, because the configuration that the fetch depends on has
     /// changed [XFER-21].
     pub(super) fn abandon_transfer(&mut self, out: &mut Emitter) {
-        let learning = self.learning.take().map(|learning| learning.fetch);
-        let copying = self.copying.take().map(|(fetch, ..)| fetch);
-        for fetch in learning.into_iter().chain(copying) {
-            out.push(Effect::CancelFetch(fetch));
+        if let Some(learning) = self.learning.take() {
+            out.push(Effect::CancelFetch(learning.fetch));
         }
-    }
-}
-
-/// Returns the first decree to request from `source`. If this replica is at decree 0, and the source has no
-/// later checkpoint and a log that lacks only decree 0, the fetch starts at decree 1. That is safe, because
-/// the entry of decree 0 is always empty [HARD-397].
-fn asks_from(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
-    let log = &source.log;
-    let newest = source.newest;
-    // With pipelining, the source's log may count as newer although it ends at this replica's last committed
-    // decree. Do not start fetching beyond the end of that log.
-    let from = if newest.is_linked {
-        window.learns_from(cx).min(newest.position.decree)
-    } else {
-        window.learns_from(cx)
-    };
-    let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // If the application keeps its state on disk, prefer fetching log entries to copying a checkpoint. After
-    // copying a checkpoint, a member has no usable state until it has also copied the store. If all members
-    // that accepted the checkpoint's decree took that path, only the source would have a usable state.
-    let may_continue =
-        cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
-    if (from == Decree::ZERO && lacks_only_zero) || may_continue {
-        from.max(log.min_decree_in_log)
-    } else {
-        from
+        if let Some(copying) = self.copying.take() {
+            out.push(Effect::CancelFetch(copying.fetch));
+        }
     }
 }

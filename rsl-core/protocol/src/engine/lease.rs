@@ -16,30 +16,30 @@ use crate::wire::HeartbeatResponse;
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     /// The latest possible expiry of a lease that this replica granted before it restarted.
-    forgotten_until: Instant,
+    earlier_grants_until: Instant,
     /// The expiry of the last lease that this replica has granted since it started.
     granted_until: Instant,
     /// A lease is ignored if it was granted in reply to a heartbeat with this timestamp or an earlier one.
-    given_up: Instant,
+    last_void_heartbeat: Instant,
 }
 
 impl Lease {
     pub(super) fn new(length: Option<Duration>, now: Instant) -> Lease {
-        Lease { forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
+        Lease { earlier_grants_until: now + length.unwrap_or_default(), ..Lease::default() }
     }
 
     /// Returns the expiry of the lease that this replica has granted, or `None` if no lease is active. Until
     /// then, the replica must not promise a ballot or start an election.
-    pub(super) fn bound_until(&self, cx: &Context) -> Option<Instant> {
-        let until = self.forgotten_until.max(self.granted_until);
-        (cx.now < until && !cx.decides_alone()).then_some(until)
+    pub(super) fn active_grant_until(&self, cx: &Context) -> Option<Instant> {
+        let until = self.earlier_grants_until.max(self.granted_until);
+        if cx.now < until && !cx.decides_alone() { Some(until) } else { None }
     }
 
     /// Grants a lease in answer to the newest heartbeat, and returns its length. A length of zero also ends
     /// an earlier lease.
-    pub(super) fn grant(&mut self, cx: &Context, is_asked: bool) -> Duration {
+    pub(super) fn grant(&mut self, cx: &Context, is_requested: bool) -> Duration {
         let length = match cx.settings.read_lease {
-            Some(length) if is_asked && cx.votes => length,
+            Some(length) if is_requested && cx.is_voting => length,
             _ => Duration::ZERO,
         };
         self.granted_until = cx.now + length;
@@ -54,7 +54,7 @@ impl Lease {
 
     /// From now on, ignores leases granted in reply to heartbeats whose timestamp is `heartbeat` or earlier.
     pub(super) const fn void_until(&mut self, heartbeat: Instant) {
-        self.given_up = heartbeat;
+        self.last_void_heartbeat = heartbeat;
     }
 
     /// Returns the time until which the primary may rely on the lease granted in `response`.
@@ -64,9 +64,9 @@ impl Lease {
         heartbeats: &Heartbeats,
         response: &HeartbeatResponse,
     ) -> Instant {
-        let counts = response.at > self.given_up && response.at <= heartbeats.last_sent();
+        let is_valid = response.at > self.last_void_heartbeat && response.at <= heartbeats.last_sent();
         let length = response.lease.min(cx.settings.read_lease.unwrap_or_default());
-        if counts { response.at + length * 4 / 5 } else { Instant(0) }
+        if is_valid { response.at + length * 4 / 5 } else { Instant(0) }
     }
 }
 
@@ -76,5 +76,7 @@ pub(super) fn majority_lease(cx: &Context, heartbeats: &Heartbeats, length: Dura
     let mut ends: Vec<Instant> = heartbeats.lease_ends(cx).collect();
     ends.push(cx.now + length);
     ends.sort_unstable();
-    ends.into_iter().rev().nth(cx.others_needed()).filter(|until| cx.now < *until)
+    // The leases that end last form the majority, and the first of them to end limits it.
+    let until = ends.into_iter().nth_back(cx.others_needed())?;
+    if cx.now < until { Some(until) } else { None }
 }

@@ -80,14 +80,12 @@ impl Limits {
         // Several entries may have to go, because a configuration change can turn several members into
         // non-members.
         while table.len() >= self.non_members {
-            let others = table.iter().filter(|(key, _)| !is_member(**key));
-            let is_full = others.clone().count() >= self.non_members;
-            let least = others.min_by_key(|(_, entry)| worth(entry)).map(|(key, _)| *key);
-            let Some(least) = least else { return };
-            if !is_full {
+            let non_members = table.iter().filter(|(key, _)| !is_member(**key));
+            if non_members.clone().count() < self.non_members {
                 return;
             }
-            table.remove(&least);
+            let Some((&evicted, _)) = non_members.min_by_key(|(_, entry)| worth(entry)) else { return };
+            table.remove(&evicted);
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct LogBook {
     /// The log files, oldest first. Never empty.
     files: VecDeque<LogFileInfo>,
     /// The file size at which the log is rotated. It is randomized for each file [STOR-24].
-    limit: u64,
+    size_limit: u64,
     /// The decree that names the log file which was started after damage was last found. The damage is in
     /// earlier files.
     renewed_from: Decree,
@@ -56,7 +56,7 @@ pub(super) struct LogBook {
 }
 
 impl LogBook {
-    pub(super) fn new(files: Vec<LogFileInfo>, limit: u64) -> LogBook {
+    pub(super) fn new(files: Vec<LogFileInfo>, size_limit: u64) -> LogBook {
         assert!(!files.is_empty(), "a restored replica has a log");
         LogBook {
             last: AppendSeq(0),
@@ -64,7 +64,7 @@ impl LogBook {
             pending: VecDeque::new(),
             pending_len: 0,
             files: files.into(),
-            limit,
+            size_limit,
             renewed_from: Decree::ZERO,
             served_from: None,
         }
@@ -76,7 +76,7 @@ impl LogBook {
 
     /// Returns the last pending append, or `None` if the whole log is durable. A message that reports the
     /// current state must wait for this append.
-    pub(super) fn gate(&self) -> Option<AppendSeq> {
+    pub(super) fn last_pending(&self) -> Option<AppendSeq> {
         (self.durable < self.last).then_some(self.last)
     }
 
@@ -97,9 +97,14 @@ impl LogBook {
         }
     }
 
-    /// Returns the number and the start time of the oldest append that is not durable yet.
-    pub(super) fn first_pending(&self) -> Option<(AppendSeq, Instant)> {
-        self.pending.front().map(|pending| (pending.seq, pending.since))
+    /// The number of the oldest append that is not durable yet.
+    pub(super) fn first_pending(&self) -> Option<AppendSeq> {
+        self.pending.front().map(|pending| pending.seq)
+    }
+
+    /// The start time of the oldest append that is not durable yet.
+    pub(super) fn pending_since(&self) -> Option<Instant> {
+        self.pending.front().map(|pending| pending.since)
     }
 
     /// The total length of the records that are not durable, in bytes.
@@ -117,18 +122,18 @@ impl LogBook {
         self.files.iter()
     }
 
-    fn current(&mut self) -> &mut LogFileInfo {
+    fn current_file(&mut self) -> &mut LogFileInfo {
         self.files.back_mut().expect("there is always a log file")
     }
 
     /// The current file is longer than its limit [STOR-23].
     pub(super) fn is_full(&self) -> bool {
-        self.files.back().is_some_and(|file| file.len > self.limit)
+        self.files.back().is_some_and(|file| file.len > self.size_limit)
     }
 
     /// Makes the next vote start another log file, so that a checkpoint can replace the existing files.
     pub(super) const fn end_file(&mut self) {
-        self.limit = 0;
+        self.size_limit = 0;
     }
 
     pub(super) const fn renewed_from(&self) -> Decree {
@@ -148,13 +153,14 @@ impl LogBook {
     }
 
     /// Starts a file for the next vote.
-    pub(super) fn rotate(&mut self, name: Decree, limit: u64) {
+    pub(super) fn rotate(&mut self, name: Decree, size_limit: u64) {
         assert!(self.may_start(name), "each log file has a higher name than the last");
         self.files.push_back(LogFileInfo { name, votes: None, len: 0 });
         // A limit of 0 comes from `end_file`.
-        if std::mem::replace(&mut self.limit, limit) == 0 {
+        if self.size_limit == 0 {
             self.renewed_from = name;
         }
+        self.size_limit = size_limit;
     }
 
     /// Registers a pending append and returns its number. `before` is the acceptor's state before this
@@ -164,13 +170,17 @@ impl LogBook {
         let len = record.padded_len();
         self.pending.push_back(Pending { seq: self.last, since: now, len, before });
         self.pending_len += len;
-        let file = self.current();
+        let file = self.current_file();
         file.len += len;
         if let Record::Vote(vote) = record {
             let decree = vote.decree();
             // The lowest decree in the file can decrease, because with pipelining a vote may replace votes in
             // earlier files.
-            file.votes = Some(file.votes.map_or((decree, decree), |(first, _)| (first.min(decree), decree)));
+            let lowest = match file.votes {
+                Some((first, _last)) => first.min(decree),
+                None => decree,
+            };
+            file.votes = Some((lowest, decree));
         }
         self.last
     }
@@ -178,8 +188,17 @@ impl LogBook {
     /// The first decree that other replicas can learn from this log; 2^63-1 if there is none [HARD-372]
     /// [XFER-13].
     pub(super) fn min_decree(&self) -> Decree {
-        let first = self.files.iter().find_map(|file| file.votes).map(|(first, _)| first);
-        first.unwrap_or(Decree(i64::MAX as u64)).min(self.served_from.unwrap_or(Decree(u64::MAX)))
+        let first = self.first_vote_from(0).unwrap_or(Decree(i64::MAX as u64));
+        match self.served_from {
+            Some(served_from) => first.min(served_from),
+            None => first,
+        }
+    }
+
+    /// The decree of the first vote in the files from `file_index` on.
+    fn first_vote_from(&self, file_index: usize) -> Option<Decree> {
+        let (first, _last) = self.files.iter().skip(file_index).find_map(|file| file.votes)?;
+        Some(first)
     }
 
     pub(super) const fn serve_from(&mut self, decree: Decree) {
@@ -189,8 +208,8 @@ impl LogBook {
     /// Drops the files that are needed only for decrees before `needed`. Returns the name of the oldest
     /// remaining file.
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
-        self.files.drain(..self.files_before(needed));
-        self.current_oldest()
+        self.files.drain(..self.droppable_files(needed));
+        self.files.front().map_or(Decree::ZERO, |file| file.name)
     }
 
     /// Returns how many more bytes of log files must be kept to serve the log from `early` instead of from
@@ -198,26 +217,22 @@ impl LogBook {
     pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
         self.files
             .iter()
-            .take(self.files_before(late))
-            .skip(self.files_before(early))
+            .take(self.droppable_files(late))
+            .skip(self.droppable_files(early))
             .map(|file| file.len)
             .sum()
     }
 
     /// Returns how many of the oldest log files can be dropped. A file can be dropped if the next file starts
     /// at or before `needed` [XFER-42]. An empty file does not count as a next file [HARD-373].
-    fn files_before(&self, needed: Decree) -> usize {
-        let starts_in_time = |next: &usize| {
-            let first = self.files.iter().skip(*next).find_map(|file| file.votes).map(|(first, _)| first);
+    fn droppable_files(&self, needed: Decree) -> usize {
+        let starts_by_needed = |index: &usize| {
             // A vote below the name of its file replaces an earlier one, and may not be written yet. So the
             // name counts too.
-            self.files[*next].name <= needed && first.is_some_and(|first| first <= needed)
+            self.files[*index].name <= needed
+                && self.first_vote_from(*index).is_some_and(|first| first <= needed)
         };
-        (1..self.files.len()).take_while(starts_in_time).count()
-    }
-
-    fn current_oldest(&self) -> Decree {
-        self.files.front().map_or(Decree::ZERO, |file| file.name)
+        (1..self.files.len()).take_while(starts_by_needed).count()
     }
 }
 

@@ -35,10 +35,18 @@ pub(super) struct Membership {
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a status reply first showed that a member is still in a retired configuration, and the last
-    /// committed decree at that time. The next commit resets this field. A change of role does not reset it,
-    /// because a replica that may not lead changes its role with every round of status queries.
-    lacks_members_since: Option<(Instant, Decree)>,
+    /// The next commit resets this field. A change of role does not reset it, because a replica that may not
+    /// lead changes its role with every round of status queries.
+    stall: Option<Stall>,
+}
+
+/// A period without commits, during which a member is known to be still in a retired configuration.
+#[derive(Clone, Copy, Debug)]
+struct Stall {
+    /// When a status reply first showed that member.
+    since: Instant,
+    /// The last committed decree at that time.
+    passed: Decree,
 }
 
 impl Membership {
@@ -63,9 +71,9 @@ impl Membership {
 
     /// Returns the configuration that is in effect once `decree` has been applied.
     pub(super) fn configuration_of_state(&self, decree: Decree) -> Configuration {
-        let states = self.state_configurations.iter().rev();
-        let mut reached = states.filter(|state| state.initial_decree <= decree.next());
-        reached.next().unwrap_or_else(|| self.state_configuration()).clone()
+        let last_begun =
+            self.state_configurations.iter().rfind(|known| known.initial_decree <= decree.next());
+        last_begun.unwrap_or_else(|| self.state_configuration()).clone()
     }
 
     /// Starts tracking the first configuration of a newly founded set as the configuration of the applied
@@ -118,7 +126,8 @@ impl Membership {
         number: u32,
         after: Option<AppendSeq>,
     ) {
-        if number > self.defunct && (number < cx.configuration.number || cx.role == Role::Inactive) {
+        let is_in_use = number >= cx.configuration.number && cx.role != Role::Inactive;
+        if number > self.defunct && !is_in_use {
             self.defunct = number;
             self.defunct_reports.clear();
             out.push(Effect::PersistDefunct { through: number, after });
@@ -130,12 +139,12 @@ impl Membership {
     /// members [HARD-307].
     pub(super) fn count_defunct_report(&mut self, cx: &Context, out: &mut Emitter, header: &Header) {
         let number = header.configuration;
-        let confirmed = number == self.defunct.saturating_add(1)
-            || self
-                .defunct_reports
-                .iter()
-                .any(|(other, reported)| *reported == number && *other != header.member);
-        if confirmed {
+        let is_oldest = number == self.defunct.saturating_add(1);
+        let has_second_report = self
+            .defunct_reports
+            .iter()
+            .any(|(other, reported)| *reported == number && *other != header.member);
+        if is_oldest || has_second_report {
             self.note_defunct(cx, out, number, None);
         } else {
             let is_member = |other| cx.configuration.members.contains(other);
@@ -167,7 +176,7 @@ impl Membership {
     }
 
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
-        (self.invites_members(cx) && !cx.differs).then_some(self.invite_at)
+        (self.invites_members(cx) && !cx.has_diverged).then_some(self.invite_at)
     }
 
     /// Invites the members of a new configuration to join it [PROTO-150] [WIRE-105].
@@ -178,25 +187,21 @@ impl Membership {
         admission: &Admission,
         checkpoints: &Checkpointing,
     ) {
-        if !cx.stopped && is_due(self.deadline(cx), cx.now) {
-            self.invite_at = cx.now + cx.settings.join_messages_interval;
-            // An added member whose process id is known gets its own invitation first, which lets it vote at
-            // once.
-            let known: Vec<_> =
-                cx.peers.keys().copied().filter(|peer| admission.run_of(*peer) != 0).collect();
-            for member in known {
-                out.send(
-                    cx,
-                    Destination::Peer(member),
-                    Named::Join(invitation(cx, admission, checkpoints, member)),
-                );
-            }
-            out.send(
-                cx,
-                Destination::AllPeers,
-                Named::Join(invitation(cx, admission, checkpoints, MemberId::EMPTY)),
-            );
+        if cx.stopped || !is_due(self.deadline(cx), cx.now) {
+            return;
         }
+        self.invite_at = cx.now + cx.settings.join_messages_interval;
+
+        // An added member whose process id is known gets its own invitation first, which lets it vote at
+        // once.
+        for member in cx.peers.keys().copied() {
+            if admission.run_of(member) != 0 {
+                let join = invitation(cx, admission, checkpoints, member);
+                out.send(cx, Destination::Peer(member), Named::Join(join));
+            }
+        }
+        let join = invitation(cx, admission, checkpoints, MemberId::EMPTY);
+        out.send(cx, Destination::AllPeers, Named::Join(join));
     }
 
     /// Invites a member that is still in a defunct (retired) configuration, once the status rounds have made
@@ -216,22 +221,20 @@ impl Membership {
     ) {
         let is_due = match cx.role {
             Role::Initializing => {
-                self.lacks_members_since.take_if(|(_, passed)| *passed != cx.passed);
-                let (since, _) = *self.lacks_members_since.get_or_insert((cx.now, cx.passed));
-                cx.now.since(since) >= 2 * cx.election_delay
+                self.stall.take_if(|stall| stall.passed != cx.passed);
+                let stall = self.stall.get_or_insert(Stall { since: cx.now, passed: cx.passed });
+                cx.now.since(stall.since) >= 2 * cx.election_delay
             }
             Role::Secondary => {
-                let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
-                moved_at.is_some_and(|at| cx.now.since(at) < cx.election_delay)
+                let progress_at =
+                    cx.peers.get(&cx.promised.member).and_then(|primary| primary.long_message_progress_at);
+                progress_at.is_some_and(|at| cx.now.since(at) < cx.election_delay)
             }
             Role::Inactive | Role::Preparing | Role::Primary => false,
         };
         if is_due {
-            out.send(
-                cx,
-                Destination::Peer(member),
-                Named::Join(invitation(cx, admission, checkpoints, member)),
-            );
+            let join = invitation(cx, admission, checkpoints, member);
+            out.send(cx, Destination::Peer(member), Named::Join(join));
         }
     }
 }

@@ -76,7 +76,7 @@
 //! | `reads.rs`, `lease.rs` | read index; read leases |
 //! | `forwarding.rs` | requests on their way to the primary |
 //! | `handover.rs` | leadership transfer to a named or a preferred member, or to a higher ballot of the primary itself |
-//! | `checkpointing.rs` | when to save or copy a checkpoint, when to start another log file |
+//! | `checkpointing.rs`, `checkpointing/` | when to save or copy a checkpoint, and to start a log file |
 //! | `lagging.rs` | the log files that lagging members still need |
 //! | `membership.rs`, `bootstrap.rs` | earlier and defunct configurations, invitations; the first configuration |
 //! | `claims.rs` | how far the engine acts on what one member alone reports |
@@ -106,7 +106,7 @@
 //! | StatusQuery, ReadIndexQuery, Inquiry | `on_status_query`, `on_read_index_query`, `on_inquiry` | receive |
 //! | StatusResponse | `on_status_response` | catching_up |
 //! | ReadIndexResponse | `on_response` | reads |
-//! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission, lagging |
+//! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission/inquiry, lagging |
 //! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
 //! | Receipt | `note_traffic` | leadership/traffic |
 //! | Summary, MemberNote, Reminder, ServiceReport, ServiceAnswer | none: the node around the engine takes them | |

@@ -58,8 +58,8 @@ impl Outbox {
     pub fn release(&mut self, through: AppendSeq, mut send: impl FnMut(Destination, Message)) {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;
-        while let Some(at) = self.waiting.iter().position(|(seq, ..)| *seq <= through) {
-            if let Some((_, to, message)) = self.waiting.remove(at) {
+        while let Some(index) = self.waiting.iter().position(|(seq, ..)| *seq <= through) {
+            if let Some((_, to, message)) = self.waiting.remove(index) {
                 send(to, message);
             }
         }

@@ -10,43 +10,43 @@
 //! request.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::context::Context;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// While writes are throttled, each proposed vote costs the primary `VOTE` credits. The primary earns credits
-/// for each decree that the pace-setting secondary executes: `FAR` if that secondary is far behind, and
-/// `NEAR` if it is close.
-const VOTE: u64 = 2;
-const FAR: u64 = 1;
-const NEAR: u64 = 4;
+/// While writes are throttled, each proposed vote costs the primary this many credits.
+const VOTE_COST: u64 = 2;
+/// The credits that the primary earns for each decree that the pace-setting secondary executes.
+const CREDIT_WHEN_FAR: u64 = 1;
+const CREDIT_WHEN_NEAR: u64 = 4;
 
 /// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary
 /// credit for further proposals.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Brake {
+pub(super) struct Throttle {
     member: MemberId,
     is_near: bool,
     credit: u64,
 }
 
-impl Brake {
+impl Throttle {
     /// Throttles the writes for a member that is far behind.
-    pub(super) const fn new(member: MemberId) -> Brake {
-        Brake { member, is_near: false, credit: 0 }
+    pub(super) const fn new(member: MemberId) -> Throttle {
+        Throttle { member, is_near: false, credit: 0 }
     }
 
     pub(super) const fn earn(&mut self, decrees: u64) {
-        let earned = decrees.saturating_mul(if self.is_near { NEAR } else { FAR });
+        let earned = decrees.saturating_mul(if self.is_near { CREDIT_WHEN_NEAR } else { CREDIT_WHEN_FAR });
         self.credit = self.credit.saturating_add(earned);
     }
 
     pub(super) const fn spend(&mut self) {
-        self.credit = self.credit.saturating_sub(VOTE);
+        self.credit = self.credit.saturating_sub(VOTE_COST);
     }
 
     pub(super) const fn holds_requests(self) -> bool {
-        self.credit < VOTE
+        self.credit < VOTE_COST
     }
 }
 
@@ -55,7 +55,37 @@ impl Brake {
 struct Execution {
     executed: Decree,
     /// The last time at which the member applied a decree or was idle.
-    worked_at: Instant,
+    progress_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    taken_at: Instant,
+    decree: Decree,
+}
+
+/// The recent values of a rising decree, oldest first. One sample is taken at each heartbeat.
+#[derive(Debug, Default)]
+struct Samples(VecDeque<Sample>);
+
+impl Samples {
+    /// Adds a sample. Keeps the samples that are younger than `max_age`, plus one older sample.
+    fn add(&mut self, now: Instant, decree: Decree, max_age: Duration) {
+        self.0.push_back(Sample { taken_at: now, decree });
+        while self.0.get(1).is_some_and(|second| now.since(second.taken_at) >= max_age) {
+            self.0.pop_front();
+        }
+    }
+
+    /// The value of the newest sample that has at least this `age`.
+    fn as_of(&self, now: Instant, age: Duration) -> Option<Decree> {
+        let sample = self.0.iter().rfind(|sample| now.since(sample.taken_at) >= age)?;
+        Some(sample.decree)
+    }
+
+    fn oldest(&self) -> Option<Decree> {
+        self.0.front().map(|sample| sample.decree)
+    }
 }
 
 /// What a primary knows about the execution progress of the members, during one term.
@@ -66,46 +96,45 @@ pub(super) struct Pace {
     was_busy: bool,
     /// The execution progress of each voting member that has reported its last executed decree.
     members: BTreeMap<MemberId, Execution>,
-    /// Samples of the primary's last applied decree, one per heartbeat. The samples of the last election
-    /// delay are kept, plus one older sample.
-    marks: VecDeque<(Instant, Decree)>,
-    /// Samples of the last committed decree, one per heartbeat. The samples of the last majority timeout are
-    /// kept, plus one older sample.
-    backlog: VecDeque<(Instant, Decree)>,
+    /// The primary's last applied decree, during the last election delay.
+    applied: Samples,
+    /// The last committed decree, during the last majority timeout.
+    committed: Samples,
     /// The member that was last asked to take over because this primary applies decrees too slowly.
-    asked: Option<MemberId>,
+    last_asked: Option<MemberId>,
     /// The state of write throttling, or `None` if writes are not throttled.
-    brake: Option<Brake>,
+    throttle: Option<Throttle>,
 }
 
 impl Pace {
     /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed
     /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term.
-    /// `reports` says whether a member still answers heartbeats.
-    pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
+    pub(super) fn hangs(&mut self, cx: &Context, answers_heartbeats: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
-            self.own = Execution { executed: cx.executed, worked_at: cx.now };
+            self.own = Execution { executed: cx.executed, progress_at: cx.now };
         }
         self.was_busy = !cx.execution_is_idle();
-        self.stands_still(cx)
-            && self.members.iter().any(|(member, known)| {
-                known.executed > cx.executed || (cx.follows(*member) && !reports(*member))
-            })
+        if !self.own_execution_is_stuck(cx) {
+            return false;
+        }
+        self.members.iter().any(|(member, execution)| {
+            let may_be_ahead = cx.has_recent_ack(*member) && !answers_heartbeats(*member);
+            execution.executed > cx.executed || may_be_ahead
+        })
     }
 
     /// Returns true if this primary has decrees to apply, but has applied none for a whole majority timeout.
-    pub(super) fn stands_still(&self, cx: &Context) -> bool {
+    pub(super) fn own_execution_is_stuck(&self, cx: &Context) -> bool {
         cx.settings.watches_execution
             && self.was_busy
-            && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
+            && cx.now.since(self.own.progress_at) >= cx.majority_timeout()
     }
 
     /// Returns true if `member` has applied nearly as many decrees as this primary, according to its last
     /// report.
     pub(super) fn is_near(&self, member: MemberId) -> bool {
-        self.members
-            .get(&member)
-            .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
+        let Some(execution) = self.members.get(&member) else { return false };
+        execution.executed >= self.applied.oldest().unwrap_or(Decree::ZERO)
     }
 
     /// Returns a member that should take over because this primary applies decrees too slowly. That is the
@@ -113,96 +142,105 @@ impl Pace {
     /// applied them. Members are tried round-robin, because a member's application may decline to
     /// lead [V7-57]. Called at each heartbeat.
     pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
-        self.backlog.push_back((cx.now, cx.passed));
-        let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
-        while self.backlog.get(1).is_some_and(is_old) {
-            self.backlog.pop_front();
+        let timeout = cx.majority_timeout();
+        self.committed.add(cx.now, cx.passed, timeout);
+        let committed_long_ago = self.committed.as_of(cx.now, timeout)?;
+        if cx.executed >= committed_long_ago {
+            return None;
         }
-        // Return unless a decree that was committed a majority timeout ago is still unapplied here.
-        self.backlog.front().filter(|mark| is_old(mark) && mark.1 > cx.executed)?;
+
         // The successor must be well ahead. A member that is nearly as slow as this primary would hand the
         // leadership back.
-        let (_, recent) =
-            self.backlog.iter().rfind(|(at, _)| cx.now.since(*at) >= cx.majority_timeout() / 2)?;
-        let able =
-            self.members.iter().filter(|(member, known)| known.executed >= *recent && cx.follows(**member));
-        let member = able.map(|(member, _)| *member).min_by_key(|member| Some(*member) <= self.asked)?;
-        self.asked = Some(member);
-        self.backlog.clear();
-        self.asked
+        let required = self.committed.as_of(cx.now, timeout / 2)?;
+        let mut candidates = self
+            .members
+            .iter()
+            .filter(|(member, execution)| execution.executed >= required && cx.has_recent_ack(**member))
+            .map(|(member, _)| *member);
+        let next_in_turn = candidates.clone().find(|member| Some(*member) > self.last_asked);
+        let successor = next_in_turn.or_else(|| candidates.next())?;
+
+        self.last_asked = Some(successor);
+        self.committed.0.clear();
+        Some(successor)
     }
 
     /// Records the last executed decree that a member reports in its answer to a heartbeat.
     pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, executed: Option<Decree>) {
-        let Some(executed) = executed.filter(|_| cx.settings.watches_execution && cx.is_voter(member)) else {
-            self.members.remove(&member);
-            return;
-        };
-        let known = self.members.entry(member).or_insert(Execution { executed, worked_at: Instant(0) });
-        if executed > known.executed {
-            if let Some(brake) = self.brake.as_mut().filter(|brake| brake.member == member) {
-                brake.earn(executed.0 - known.executed.0);
+        let is_tracked = cx.settings.watches_execution && cx.is_voter(member);
+        let executed = match executed {
+            Some(executed) if is_tracked => executed,
+            Some(_) | None => {
+                self.members.remove(&member);
+                return;
             }
-            *known = Execution { executed, worked_at: cx.now };
+        };
+        let known = self.members.entry(member).or_insert(Execution { executed, progress_at: Instant(0) });
+        if executed > known.executed {
+            if let Some(throttle) = &mut self.throttle
+                && throttle.member == member
+            {
+                throttle.earn(executed.0 - known.executed.0);
+            }
+            *known = Execution { executed, progress_at: cx.now };
         }
     }
 
-    /// Decides at each heartbeat whether to throttle writes. There is no throttling if a member's progress is
-    /// unknown, because that member may be nearly up to date. A member whose execution hangs is ignored,
-    /// because waiting for it would stop the set.
+    /// Decides at each heartbeat whether to throttle writes.
     pub(super) fn review(&mut self, cx: &Context) {
-        self.marks.push_back((cx.now, cx.executed));
-        let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
-        while self.marks.get(1).is_some_and(is_old) {
-            self.marks.pop_front();
-        }
+        self.applied.add(cx.now, cx.executed, cx.election_delay);
         // A member is near if it has applied what this primary had applied an election delay ago.
-        let due = self.marks.front().filter(|mark| is_old(mark)).map_or(Decree::ZERO, |(_, decree)| *decree);
-        let reports: Option<Vec<(MemberId, Execution)>> = cx
-            .voters()
-            .filter(|member| cx.follows(*member))
-            .map(|member| Some((member, *self.members.get(&member)?)))
-            .collect();
-        let works = |known: &Execution| {
-            known.executed >= due || cx.now.since(known.worked_at) < cx.majority_timeout()
-        };
-        // The most advanced member that is still working sets the pace.
-        let nearest = reports
-            .into_iter()
-            .flatten()
-            .filter(|(_, known)| works(known))
-            .max_by_key(|(_, known)| known.executed);
-        let credit = self.brake.map_or(0, |brake| brake.credit);
+        let near_from = self.applied.as_of(cx.now, cx.election_delay).unwrap_or(Decree::ZERO);
         let was_holding = self.holds_requests();
-        self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
-            let is_near = known.executed >= due;
-            // Keep throttling while requests are still held back. Releasing them all at once would put the
-            // lagging member far behind again.
-            (!is_near || was_holding).then(|| {
-                RareBranch::Throttled.reached();
-                Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }
-            })
-        });
+        let unspent = self.throttle.take().map_or(0, |throttle| throttle.credit);
+        if cx.excuses_lag {
+            return;
+        }
+
+        let Some((member, executed)) = self.pace_setter(cx, near_from) else { return };
+        let is_near = executed >= near_from;
+        // Keep throttling while requests are still held back. Releasing them all at once would put the
+        // lagging member far behind again.
+        if !is_near || was_holding {
+            RareBranch::Throttled.reached();
+            let credit = if is_near { VOTE_COST } else { unspent.min(VOTE_COST) };
+            self.throttle = Some(Throttle { member, is_near, credit });
+        }
+    }
+
+    /// Returns the most advanced voter and its last executed decree. Returns `None` if a voter's progress is
+    /// unknown, because that voter may be nearly up to date. A voter whose execution hangs is ignored,
+    /// because waiting for it would stop the set.
+    fn pace_setter(&self, cx: &Context, near_from: Decree) -> Option<(MemberId, Decree)> {
+        let mut best = None;
+        for member in cx.voters().filter(|member| cx.has_recent_ack(*member)) {
+            let Execution { executed, progress_at } = *self.members.get(&member)?;
+            let hangs = executed < near_from && cx.now.since(progress_at) >= cx.majority_timeout();
+            if !hangs && best.is_none_or(|(_, best_executed)| executed >= best_executed) {
+                best = Some((member, executed));
+            }
+        }
+        best
     }
 
     pub(super) const fn release(&mut self) {
-        self.brake = None;
+        self.throttle = None;
     }
 
-    pub(super) const fn is_braking(&self) -> bool {
-        self.brake.is_some()
+    pub(super) const fn is_throttling(&self) -> bool {
+        self.throttle.is_some()
     }
 
     /// Whether queued requests have to wait.
     pub(super) fn holds_requests(&self) -> bool {
-        self.brake.is_some_and(Brake::holds_requests)
+        self.throttle.is_some_and(Throttle::holds_requests)
     }
 
     /// While writes are throttled, charges the cost of proposing one queued vote against the primary's
     /// credit.
     pub(super) const fn spend(&mut self) {
-        if let Some(brake) = &mut self.brake {
-            brake.spend();
+        if let Some(throttle) = &mut self.throttle {
+            throttle.spend();
         }
     }
 }

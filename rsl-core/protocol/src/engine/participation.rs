@@ -141,45 +141,48 @@ impl fmt::Display for Absence {
 }
 
 /// Why `node` could not vote in a proposed configuration, or `None` if it could. `probe` is `None` if the
-/// member was not asked, and `Some(None)` if it has not answered.
+/// member was not asked.
 pub(super) fn absence(
     cx: &Context,
     checkpoints: &Checkpointing,
     node: &Node,
-    probe: Option<&Option<(StatusResponse, Option<Announcement>)>>,
+    probe: Option<&Probe>,
 ) -> Option<Absence> {
-    let follows = node.id == cx.settings.member || cx.follows(node.id);
-    let (answer, announcement) = match probe {
-        Some(Some(answered)) => answered,
-        Some(None) => return Some(Absence::Silent),
-        None => return (!follows).then_some(Absence::NotFollowing),
+    let is_following = node.id == cx.settings.member || cx.has_recent_ack(node.id);
+    let Some((_, reply)) = probe else {
+        return if is_following { None } else { Some(Absence::NotFollowing) };
     };
+    let Some((answer, announcement)) = reply else { return Some(Absence::Silent) };
     if answer.header.member != node.id {
         return Some(Absence::OtherMember(answer.header.member));
     }
-    let known = cx.configuration.members.get(node.id);
+
+    let current_entry = cx.configuration.members.get(node.id);
     // Allow a port mismatch if the member already has this port in the current configuration, because the
     // application may remap ports.
-    let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
-    if let Some(port) =
-        announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)
+    let keeps_its_port = current_entry.is_some_and(|entry| entry.rsl_port == node.rsl_port);
+    if let Some(announcement) = announcement
+        && announcement.rsl_port != node.rsl_port
+        && !keeps_its_port
     {
-        return Some(Absence::OtherPort(port));
+        return Some(Absence::OtherPort(announcement.rsl_port));
     }
-    let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
-    if known.is_some() {
+
+    let is_active = answer.state == Role::Primary as u32 || answer.state == Role::Secondary as u32;
+    if current_entry.is_some() {
         // A member that has the newest vote counts as following this primary, because its first
         // acknowledgement may still be in flight. This does not apply if the application keeps its state on
         // disk, because a member then receives votes before it has a copy of the state.
-        let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
-        let has_vote = works && is_level && !cx.settings.stores_state;
-        return (!follows && !has_vote).then_some(Absence::NotFollowing);
+        let has_newest_vote = cx.newest_in(&answer.header).position == cx.accepted.position();
+        let is_about_to_follow = is_active && has_newest_vote && !cx.settings.stores_state;
+        return if is_following || is_about_to_follow { None } else { Some(Absence::NotFollowing) };
     }
+
     // The member is new to this set. If it is active all the same, and not in an earlier configuration, it
     // must be active in another set.
-    if works && answer.header.configuration >= cx.configuration.number {
+    if is_active && answer.header.configuration >= cx.configuration.number {
         return Some(Absence::OtherSet);
     }
     let has_no_state = answer.header.configuration == 0;
-    (has_no_state && !checkpoints.exists()).then_some(Absence::NoCheckpoint)
+    if has_no_state && !checkpoints.exists() { Some(Absence::NoCheckpoint) } else { None }
 }

@@ -173,11 +173,10 @@ impl Proposer {
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
-        let moving = cx
-            .peers
-            .iter()
-            .filter(|(member, peer)| peer.moved_at.is_some() && peer.votes && is_awaited(*member));
-        moving.filter_map(|(_, peer)| peer.moved_at).max()
+        let moving = cx.peers.iter().filter(|(member, peer)| {
+            peer.long_message_progress_at.is_some() && peer.is_voting && is_awaited(*member)
+        });
+        moving.filter_map(|(_, peer)| peer.long_message_progress_at).max()
     }
 
     /// Returns the size limit for batching requests into one vote.

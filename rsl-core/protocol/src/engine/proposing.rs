@@ -1,12 +1,14 @@
 //! The procedures of a primary: propose a vote, act when a majority has accepted it, and send heartbeats.
 
+use std::cmp::Reverse;
+
 use super::context::{Role, is_due};
 use super::core::Engine;
 use super::effect::{AbortReason, Apply, Destination, Effect, StopReason};
 use super::handover::{Cause, REPORT_INTERVAL};
 use super::leadership::Reason;
 use super::lease::majority_lease;
-use super::pace::Brake;
+use super::pace::Throttle;
 use super::proposer::{Outstanding, Proposal, Share, abort_calls};
 use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
@@ -20,20 +22,26 @@ impl Engine {
             return;
         }
         let votes_stall = is_due(self.votes_stall_at(), self.cx.now);
-        let is_stalled =
-            self.pace.hangs(&self.cx, |member| self.heartbeats.subscribers().any(|known| known == member))
-                || votes_stall;
+        let is_subscriber = |member| self.heartbeats.subscribers().any(|subscriber| subscriber == member);
+        let execution_stalls = self.pace.hangs(&self.cx, is_subscriber);
+        let is_stalled = votes_stall || execution_stalls;
         if is_stalled {
             self.leadership.yield_to_others(&self.cx);
         }
         if is_stalled && !self.proposer.is_stalled() {
-            let (branch, report): (_, fn(_) -> _) = match (votes_stall, self.checkpoints.stops_execution()) {
-                (true, _) => (RareBranch::VotesStalled, Report::VotesStall),
-                (false, true) => (RareBranch::ExecutionStalled, Report::SaveStalls),
-                (false, false) => (RareBranch::ExecutionStalled, Report::ExecutionStalls),
-            };
-            branch.reached();
-            self.out.report(report(self.cx.majority_timeout()));
+            let waited = self.cx.majority_timeout();
+            if votes_stall {
+                RareBranch::VotesStalled.reached();
+                self.out.report(Report::VotesStall(waited));
+            } else {
+                RareBranch::ExecutionStalled.reached();
+                let is_saving = self.checkpoints.stops_execution();
+                self.out.report(if is_saving {
+                    Report::SaveStalls(waited)
+                } else {
+                    Report::ExecutionStalls(waited)
+                });
+            }
         }
         self.proposer.set_stalled(is_stalled);
     }
@@ -53,16 +61,14 @@ impl Engine {
     }
 
     /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
-    pub(super) fn takes_queued(&self) -> bool {
+    pub(super) fn may_propose_queued(&self) -> bool {
         // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it
         // would not get the members' progress reports that end the throttling.
         let lacks_credit =
-            self.pace.holds_requests() || self.handover.brake().is_some_and(Brake::holds_requests);
-        let is_braked = lacks_credit && !self.proposer.is_draining();
-        self.proposer.has_queued_votes()
-            && !self.handover.holds_requests()
-            && !is_braked
-            && !self.proposer.awaits_identity()
+            self.pace.holds_requests() || self.handover.throttle().is_some_and(Throttle::holds_requests);
+        let is_throttled = lacks_credit && !self.proposer.is_draining();
+        let must_wait = is_throttled || self.handover.holds_requests() || self.proposer.awaits_identity();
+        self.proposer.has_queued_votes() && !must_wait
     }
 
     /// On a primary, proposes the next vote if there is room for another vote in flight [PROTO-102]. On a
@@ -81,22 +87,27 @@ impl Engine {
         if !self.proposer.has_room(&self.cx) || !self.proposer.is_primary() || self.has_log_backlog() {
             return;
         }
-        let takes_queued = self.takes_queued();
-        if (takes_queued || is_due(self.empty_vote_at(), self.cx.now))
-            && let Some((vote, proposal, shares)) =
-                self.proposer.next_vote(&self.cx, &mut self.out, &self.window, takes_queued)
-        {
-            if takes_queued {
-                self.pace.spend();
-            }
-            self.handover.charge(vote.decree(), takes_queued);
-            self.tell_places(vote.decree(), shares);
-            if vote.relinquish() {
-                self.end_forwarding();
-                self.name_successor();
-            }
-            self.propose(vote, proposal);
+
+        let takes_queued = self.may_propose_queued();
+        if !takes_queued && !is_due(self.empty_vote_at(), self.cx.now) {
+            return;
         }
+        let Some((vote, proposal, shares)) =
+            self.proposer.next_vote(&self.cx, &mut self.out, &self.window, takes_queued)
+        else {
+            return;
+        };
+
+        if takes_queued {
+            self.pace.spend();
+        }
+        self.handover.charge(vote.decree(), takes_queued);
+        self.announce_placements(vote.decree(), shares);
+        if vote.relinquish() {
+            self.end_forwarding();
+            self.name_successor();
+        }
+        self.propose(vote, proposal);
     }
 
     /// Chooses the voting member that can take over soonest, and announces it as this primary's successor.
@@ -107,9 +118,11 @@ impl Engine {
         let has_acknowledged = |member| {
             cx.peers.get(&member).and_then(|peer| peer.vote).is_some_and(|vote| vote.decree >= cx.passed)
         };
-        let candidates = cx.voters().filter(|member| cx.follows(*member));
-        let best =
-            candidates.min_by_key(|member| (!pace.is_near(*member), !has_acknowledged(*member), *member));
+        let candidates = cx.voters().filter(|member| cx.has_recent_ack(*member));
+        // Prefer a member that has applied nearly everything, then one that has stored everything, and then
+        // the lowest id.
+        let best = candidates
+            .max_by_key(|member| (pace.is_near(*member), has_acknowledged(*member), Reverse(*member)));
         if cx.voting_peers > 1
             && let Some(member) = best
         {
@@ -119,12 +132,12 @@ impl Engine {
 
     /// Tells each member the positions of its forwarded batches within `decree`. Called before the vote is
     /// sent.
-    fn tell_places(&mut self, decree: Decree, mut shares: Vec<Share>) {
+    fn announce_placements(&mut self, decree: Decree, mut shares: Vec<Share>) {
         shares.sort_by_key(|share| share.member);
-        for own in shares.chunk_by(|a, b| a.member == b.member) {
-            let member = own[0].member;
+        for member_shares in shares.chunk_by(|a, b| a.member == b.member) {
+            let member = member_shares[0].member;
             self.heartbeats.note_awaited(member, decree);
-            let batches = own.iter().map(|share| (share.id, share.first)).collect();
+            let batches = member_shares.iter().map(|share| (share.id, share.first)).collect();
             let placement = Placement { decree, batches };
             if member != self.cx.settings.member {
                 self.proposer.note_placement(&self.cx, member, placement.clone());
@@ -169,7 +182,7 @@ impl Engine {
         // Otherwise a non-voting member could be ahead after a crash, and this replica would have to wait for
         // that member [V7-46].
         if has_peers && is_sole_voter {
-            self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.gate());
+            self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.last_pending());
         }
         self.proposer.await_majority(&self.cx, vote, proposal, seq);
     }
@@ -229,13 +242,13 @@ impl Engine {
             abort_calls(&mut self.out, chosen.proposal, AbortReason::ShuttingDown);
             self.shut_down(StopReason::Relinquished);
         } else {
-            let recovered = !self.proposer.is_primary();
+            let is_new_primary = !self.proposer.is_primary();
             self.proposer.promote(&mut self.out);
             // An earlier primary's votes are chosen together with this primary's first vote [V7-14].
             self.pass_before(chosen.vote.decree());
             self.window.take_unpassed(chosen.vote.decree());
             self.pass(chosen.vote, chosen.proposal.tokens, chosen.proposal.change);
-            if recovered {
+            if is_new_primary {
                 self.out.apply(Apply::PrimaryRecovered);
             }
             if self.proposer.is_relinquishing() {
@@ -249,12 +262,15 @@ impl Engine {
     /// When an idle primary has to propose an empty vote, so that the other members know that it is
     /// alive [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
-        let since = self.proposer.idle_since()?;
+        let idle_since = self.proposer.idle_since()?;
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        let grace = self.handover.empty_vote_delay(&self.cx);
-        (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
+        if self.can_skip_empty_vote() {
+            return None;
+        }
+        let handover_delay = self.handover.empty_vote_delay(&self.cx);
+        Some(idle_since + self.cx.settings.heartbeat_interval + handover_delay)
     }
 
     /// Returns true if the primary must propose more votes to reach the fence, the highest decree at which an
@@ -265,23 +281,27 @@ impl Engine {
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
-    /// Returns true if an idle primary can skip the periodic empty vote. A vote with requests must always be
-    /// followed by another vote, because when the state is restored from the log, that next vote is the only
-    /// proof that the requests were committed.
-    fn needs_no_vote(&self) -> bool {
-        self.cx.settings.fast_failover
-            && self.proposer.is_established(&self.cx)
-            && self.cx.accepted.decree() > Decree::ZERO
-            && self.cx.accepted.request_count() == 0
-            && !self.checkpoints.needs_vote(&self.cx, &self.subscription)
-            && (self.is_pipelining() || self.window.next_link(&self.cx).is_none())
-            && self.heartbeats.all_hold_newest(&self.cx)
+    /// Returns true if an idle primary can skip the periodic empty vote.
+    fn can_skip_empty_vote(&self) -> bool {
+        if !self.cx.settings.fast_failover || !self.proposer.is_established(&self.cx) {
+            return false;
+        }
+        // A vote with requests must always be followed by another vote, because when the state is restored
+        // from the log, that next vote is the only proof that the requests were committed.
+        if self.cx.accepted.decree() == Decree::ZERO || self.cx.accepted.request_count() > 0 {
+            return false;
+        }
+        let next_vote_starts_pipelining = !self.is_pipelining() && self.window.next_link(&self.cx).is_some();
+        if next_vote_starts_pipelining || self.checkpoints.needs_vote(&self.cx, &self.subscription) {
+            return false;
+        }
+        self.heartbeats.all_hold_newest(&self.cx)
     }
 
     /// Whether this primary is idle and has no peers. Such a primary sends no heartbeats, so
     /// `Heartbeats::idle_at` is never set.
     pub(super) fn is_idle_alone(&self) -> bool {
-        self.cx.peers.is_empty() && !self.proposer.has_votes_in_flight() && self.needs_no_vote()
+        self.cx.peers.is_empty() && !self.proposer.has_votes_in_flight() && self.can_skip_empty_vote()
     }
 
     pub(super) fn run_heartbeats(&mut self) {
@@ -292,12 +312,12 @@ impl Engine {
             self.send_heartbeats();
         }
         if self.proposer.is_established(&self.cx) {
-            self.heartbeats.tell_chosen(&self.cx, &mut self.out, &self.proposer);
+            self.heartbeats.announce_chosen(&self.cx, &mut self.out, &self.proposer);
         }
     }
 
     fn send_heartbeats(&mut self) {
-        let is_idle = self.needs_no_vote();
+        let is_idle = self.can_skip_empty_vote();
         let asks_for_lease = self.asks_for_lease();
         self.heartbeats.broadcast(&self.cx, &mut self.out, &self.proposer, is_idle, asks_for_lease);
         if self.handover.is_catching_up() {
@@ -309,7 +329,7 @@ impl Engine {
     /// Slows the writes if all secondaries are far behind in applying them, and hands over if this primary
     /// is.
     fn review_pace(&mut self) {
-        let was_braking = self.pace.is_braking();
+        let was_throttling = self.pace.is_throttling();
         // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat
         // would end the slowdown.
         if self.heartbeats.has_subscribers() {
@@ -323,13 +343,13 @@ impl Engine {
             self.handover.name_successor(member, Cause::Automatic);
         }
         self.limit_batches();
-        if !was_braking && self.pace.is_braking() {
+        if !was_throttling && self.pace.is_throttling() {
             self.out.report(Report::NoSuccessorNear);
         }
     }
 
     pub(super) fn limit_batches(&mut self) {
-        self.proposer.set_slowed(self.pace.is_braking() || self.slows_for_successor());
+        self.proposer.set_slowed(self.pace.is_throttling() || self.slows_for_successor());
     }
 
     pub(super) fn on_heartbeat_response(&mut self, member: MemberId, response: &HeartbeatResponse) {
@@ -342,9 +362,9 @@ impl Engine {
         }
         self.pace.on_report(&self.cx, member, response.executed);
         self.leadership.note_response(&self.cx, member);
-        if self.handover.on_report(&self.cx, member, response)
-            && self.handover.may_begin(&self.cx, &self.proposer, member)
-        {
+
+        let successor_has_caught_up = self.handover.on_report(&self.cx, member, response);
+        if successor_has_caught_up && self.handover.may_begin(&self.cx, &self.proposer, member) {
             self.hold_for(member, self.cx.now.since(response.at));
         }
     }

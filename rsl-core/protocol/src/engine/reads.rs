@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::context::{Context, RESEND_INTERVAL, Role};
+use super::context::{Context, RESEND_INTERVAL, Role, is_due};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::proposer::Proposer;
@@ -28,10 +28,10 @@ use crate::wire::{Header, Named, StatusResponse};
 
 /// A read index query may go to only the fastest members at first. If they have not answered within this
 /// time, it is sent to all members.
-const FIRST_CHOICE: Duration = Duration::from_millis(4);
+const ASK_ALL_DELAY: Duration = Duration::from_millis(4);
 /// One in this many read index queries is sent to all members, to find out whether another member now replies
 /// faster.
-const ALL_EVERY: u64 = 64;
+const ASK_ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,18 +41,18 @@ pub struct ReadToken(pub u64);
 #[derive(Debug)]
 struct Round {
     /// The newest read that this read index query serves.
-    last: ReadToken,
+    newest_read: ReadToken,
     /// When the query was first sent, or last repeated.
     asked_at: Instant,
     /// When to ask all members, if only some were asked or the query is to be repeated.
-    widens_at: Option<Instant>,
+    ask_all_at: Option<Instant>,
     /// The configuration number at the time of the query.
     configuration: u32,
     /// This replica's ballot, if it was primary when it sent the query.
-    led: Option<Ballot>,
+    primary_ballot: Option<Ballot>,
     /// This replica's contribution to the read index. A primary uses its last committed decree, other voters
     /// use their newest accepted decree, and a non-voting member uses 0.
-    own: Decree,
+    own_decree: Decree,
     /// The decree that each member has reported. It is 0 if the reply only confirms that this replica is
     /// still primary.
     answers: BTreeMap<MemberId, Decree>,
@@ -60,15 +60,53 @@ struct Round {
     with_successor: BTreeSet<MemberId>,
 }
 
+enum RoundState {
+    /// The round waits for answers, or for the commit of its read index.
+    Waiting,
+    /// The reads may be served at this read index.
+    Ready(Decree),
+    /// No majority has answered in time, but the answers may just be slow. The query is repeated with its
+    /// number, so that they still count. Otherwise no round would end if a round trip took longer than
+    /// `RESEND_INTERVAL`.
+    Overdue,
+    /// The round is invalid, or its answers have not led to a committed read index in time. Its reads join
+    /// the next round.
+    Failed,
+}
+
 impl Round {
+    fn state(&self, cx: &Context) -> RoundState {
+        // A configuration change invalidates the read index query, because the new members may have committed
+        // later decrees.
+        if !is_primary_or_secondary(cx) || self.configuration != cx.configuration.number {
+            return RoundState::Failed;
+        }
+        // `rsl` takes a completed round as proof that a primary still leads. A successor that has only
+        // repeated the last vote raises no decree, so members with its vote must not count [V7-67].
+        let followers = self.answers.len() - self.with_successor.len();
+        let may_be_deposed = cx.role == Role::Primary && followers < cx.others_needed();
+        let is_overdue = cx.now.since(self.asked_at) >= RESEND_INTERVAL;
+
+        match self.read_index(cx.others_needed()) {
+            Some(index) if index <= cx.passed && !may_be_deposed => RoundState::Ready(index),
+            _ if !is_overdue => RoundState::Waiting,
+            Some(_) => RoundState::Failed,
+            None => RoundState::Overdue,
+        }
+    }
+
+    fn lacks_majority(&self, cx: &Context) -> bool {
+        self.answers.len() < cx.others_needed()
+    }
+
     /// Returns the read index, which is the highest decree reported by a majority. If more members have
     /// replied, the majority with the lowest decrees is used, so that one wrong reply cannot delay reads.
-    fn decree(&self, others_needed: usize) -> Option<Decree> {
+    fn read_index(&self, others_needed: usize) -> Option<Decree> {
         let mut answers: Vec<Decree> = self.answers.values().copied().collect();
         answers.sort_unstable();
         match others_needed {
-            0 => Some(self.own),
-            others => answers.get(others - 1).map(|highest| self.own.max(*highest)),
+            0 => Some(self.own_decree),
+            others => answers.get(others - 1).map(|highest| self.own_decree.max(*highest)),
         }
     }
 }
@@ -81,14 +119,14 @@ pub(super) struct ReadIndex {
     /// The pending read index queries, by query number. A query is pending until its read index is committed.
     rounds: BTreeMap<u64, Round>,
     /// The number of read index queries so far.
-    asked: u64,
+    query_count: u64,
     asked_at: Option<Instant>,
     /// The members that replied in time to the last completed read index query.
     quickest: Vec<MemberId>,
     /// The shortest time between two read index queries.
     interval: Duration,
     /// The newest read that is ready, and its read index.
-    found: Option<(ReadToken, Decree)>,
+    ready: Option<(ReadToken, Decree)>,
 }
 
 impl ReadIndex {
@@ -102,7 +140,7 @@ impl ReadIndex {
 
     /// Returns the newest read that has become ready since the last call, together with its read index.
     pub(super) const fn take_found(&mut self) -> Option<(ReadToken, Decree)> {
-        self.found.take()
+        self.ready.take()
     }
 
     pub(super) const fn has_waiting(&self) -> bool {
@@ -113,7 +151,7 @@ impl ReadIndex {
     /// locally committed decree.
     pub(super) fn serve_under_lease(&mut self, cx: &Context) {
         RareBranch::LeaseRead.reached();
-        self.found = self.waiting.take().map(|last| (last, cx.passed));
+        self.ready = self.waiting.take().map(|newest_read| (newest_read, cx.passed));
     }
 
     /// Starts a query round for the waiting reads, completes the rounds whose read index is committed, and
@@ -126,53 +164,42 @@ impl ReadIndex {
         if self.may_ask(cx) && self.query_is_due(cx) {
             self.start_round(cx, out, proposer);
         }
-        let others_needed = cx.others_needed();
-        let follows = follows_votes(cx);
-        let now = cx.now;
-        let passed = cx.passed;
-        let configuration = cx.configuration.number;
-        let ReadIndex { waiting, rounds, found, quickest, .. } = self;
-        rounds.retain(|_, round| {
-            // A configuration change invalidates the read index query, because the new members may have
-            // committed later decrees.
-            let is_valid = follows && round.configuration == configuration;
-            // `rsl` takes a completed round as proof that a primary still leads. A successor that has only
-            // repeated the last vote raises no decree, so members with its vote must not count [V7-67].
-            let followers = round.answers.len() - round.with_successor.len();
-            let may_be_deposed = cx.role == Role::Primary && followers < others_needed;
-            match round.decree(others_needed).filter(|decree| *decree <= passed) {
-                Some(decree) if is_valid && !may_be_deposed => {
-                    *found = (*found).max(Some((round.last, decree)));
-                    quickest.clear();
-                    quickest.extend(round.answers.keys());
-                    false
-                }
-                _ if is_valid && now.since(round.asked_at) < RESEND_INTERVAL => true,
-                // The answers may just be slow. The query is repeated with its number, so that they still
-                // count. Otherwise no round would end if a round trip took longer than this interval.
-                _ if is_valid && round.decree(others_needed).is_none() => {
-                    round.asked_at = now;
-                    round.widens_at = Some(now);
-                    true
-                }
-                // The round is invalid, or its read index is still uncommitted. Its reads join the next one.
-                _ => {
-                    *waiting = (*waiting).max(Some(round.last));
-                    false
-                }
+        self.finish_rounds(cx);
+
+        for (number, round) in &mut self.rounds {
+            if is_due(round.ask_all_at, cx.now) {
+                round.ask_all_at = None;
+                send_query(cx, out, *number, Destination::AllPeers);
             }
-        });
-        // Send the overdue queries to all members.
-        let is_late =
-            |(number, round): (&u64, &mut Round)| round.widens_at.take_if(|at| *at <= now).map(|_| *number);
-        for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
-            send_query(cx, out, number, Destination::AllPeers);
         }
+
         // If the number of concurrent read rounds was at its limit and a round has finished, start the next
         // round at once.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }
+    }
+
+    /// Removes the rounds that have succeeded or failed, and schedules a repeat for those that are overdue.
+    fn finish_rounds(&mut self, cx: &Context) {
+        self.rounds.retain(|_, round| match round.state(cx) {
+            RoundState::Waiting => true,
+            RoundState::Ready(index) => {
+                self.ready = self.ready.max(Some((round.newest_read, index)));
+                self.quickest.clear();
+                self.quickest.extend(round.answers.keys());
+                false
+            }
+            RoundState::Overdue => {
+                round.asked_at = cx.now;
+                round.ask_all_at = Some(cx.now);
+                true
+            }
+            RoundState::Failed => {
+                self.waiting = self.waiting.max(Some(round.newest_read));
+                false
+            }
+        });
     }
 
     fn is_full(&self, cx: &Context) -> bool {
@@ -181,11 +208,10 @@ impl ReadIndex {
 
     /// Resends to `member` the read index queries that still need its answer.
     pub(super) fn ask_again(&self, cx: &Context, out: &mut Emitter, member: MemberId) {
-        let is_open = |round: &Round| {
-            round.decree(cx.others_needed()).is_none() && !round.answers.contains_key(&member)
-        };
-        for (number, _) in self.rounds.iter().filter(|(_, round)| is_open(round)) {
-            send_query(cx, out, *number, Destination::Peer(member));
+        for (number, round) in &self.rounds {
+            if round.lacks_majority(cx) && !round.answers.contains_key(&member) {
+                send_query(cx, out, *number, Destination::Peer(member));
+            }
         }
     }
 
@@ -194,18 +220,24 @@ impl ReadIndex {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return None;
         }
-        let late =
-            self.rounds.values().map(|round| round.widens_at.unwrap_or(round.asked_at + RESEND_INTERVAL));
-        let next = self.asked_at.map_or(cx.now, |at| at + self.interval);
-        late.chain(self.may_ask(cx).then_some(next)).min()
+        let resend_at = |round: &Round| round.ask_all_at.unwrap_or(round.asked_at + RESEND_INTERVAL);
+        let first_resend_at = self.rounds.values().map(resend_at).min();
+        if !self.may_ask(cx) {
+            return first_resend_at;
+        }
+        let next_query_at = self.asked_at.map_or(cx.now, |at| at + self.interval);
+        Some(first_resend_at.map_or(next_query_at, |at| at.min(next_query_at)))
     }
 
     /// Returns true if a new read index query may be sent. A read must be waiting, a majority must have
     /// answered the previous query, and the number of pending queries must be below its limit.
     fn may_ask(&self, cx: &Context) -> bool {
-        let is_open =
-            self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
-        follows_votes(cx) && self.waiting.is_some() && !is_open && !self.is_full(cx)
+        if self.waiting.is_none() || !is_primary_or_secondary(cx) || self.is_full(cx) {
+            return false;
+        }
+        let last_is_unanswered =
+            self.rounds.values().next_back().is_some_and(|round| round.lacks_majority(cx));
+        !last_is_unanswered
     }
 
     fn query_is_due(&self, cx: &Context) -> bool {
@@ -213,30 +245,33 @@ impl ReadIndex {
     }
 
     fn start_round(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
-        let Some(last) = self.waiting.take() else { return };
-        let number = cx.run + self.asked;
-        self.asked += 1;
+        let Some(newest_read) = self.waiting.take() else { return };
+        let number = cx.run + self.query_count;
+        self.query_count += 1;
         self.asked_at = Some(cx.now);
-        let first = self.first_to_ask(cx, proposer);
+        let first_asked = self.first_to_ask(cx, proposer);
+        let own_decree = if !cx.is_voting {
+            Decree::ZERO
+        } else if proposer.is_established(cx) {
+            cx.passed
+        } else {
+            cx.accepted.decree()
+        };
         let round = Round {
-            last,
+            newest_read,
             asked_at: cx.now,
-            widens_at: (!first.is_empty()).then_some(cx.now + FIRST_CHOICE),
+            ask_all_at: (!first_asked.is_empty()).then_some(cx.now + ASK_ALL_DELAY),
             configuration: cx.configuration.number,
-            led: proposer.is_established(cx).then_some(cx.promised),
-            own: match cx.votes {
-                true if proposer.is_established(cx) => cx.passed,
-                true => cx.accepted.decree(),
-                false => Decree::ZERO,
-            },
+            primary_ballot: proposer.is_established(cx).then_some(cx.promised),
+            own_decree,
             answers: BTreeMap::new(),
             with_successor: BTreeSet::new(),
         };
         self.rounds.insert(number, round);
-        if first.is_empty() && !cx.decides_alone() {
+        if first_asked.is_empty() && !cx.decides_alone() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        for member in first {
+        for member in first_asked {
             send_query(cx, out, number, Destination::Peer(member));
         }
     }
@@ -245,36 +280,38 @@ impl ReadIndex {
     /// all members should be queried. All are queried while votes are in flight, because a disk write may
     /// then delay any member's reply.
     fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
-        let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
+        let is_idle_primary = proposer.is_established(cx) && !proposer.has_votes_in_flight();
+        if !is_idle_primary || self.query_count.is_multiple_of(ASK_ALL_EVERY) {
+            return Vec::new();
+        }
         let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));
-        let first: Vec<MemberId> = quickest.take(cx.others_needed()).collect();
-        let is_enough = first.len() == cx.others_needed();
-        if is_calm && is_enough && !self.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
+        let first_asked: Vec<MemberId> = quickest.take(cx.others_needed()).collect();
+        if first_asked.len() == cx.others_needed() { first_asked } else { Vec::new() }
     }
 
     /// Records a reply to a read index query. The reply is ignored if its sender may have lost data, because
     /// such a member does not vote.
     pub(super) fn on_response(&mut self, cx: &Context, number: u64, response: &StatusResponse) {
-        let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
-        if knows_votes.contains(&response.state)
-            && cx.is_voter(response.header.member)
-            && let Some(round) = self.rounds.get_mut(&number)
-        {
-            if response.header.ballot > cx.promised {
-                round.with_successor.insert(response.header.member);
-            }
-            // A member without a higher promise confirms this primary, which knows itself what is committed.
-            let confirms = round.led.is_some_and(|ballot| response.max_ballot <= ballot);
-            round
-                .answers
-                .insert(response.header.member, if confirms { Decree::ZERO } else { response.header.decree });
+        let member = response.header.member;
+        let voting_roles = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
+        if !voting_roles.contains(&response.state) || !cx.is_voter(member) {
+            return;
         }
+        let Some(round) = self.rounds.get_mut(&number) else { return };
+
+        if response.header.ballot > cx.promised {
+            round.with_successor.insert(member);
+        }
+        // A member without a higher promise confirms this primary, which knows itself what is committed.
+        let confirms_primary = round.primary_ballot.is_some_and(|ballot| response.max_ballot <= ballot);
+        let decree = if confirms_primary { Decree::ZERO } else { response.header.decree };
+        round.answers.insert(member, decree);
     }
 }
 
 /// Returns true if this replica is a running primary or secondary. In any other role the replica may have
 /// lost data, so reads must wait.
-fn follows_votes(cx: &Context) -> bool {
+fn is_primary_or_secondary(cx: &Context) -> bool {
     !cx.stopped && matches!(cx.role, Role::Primary | Role::Secondary)
 }
 

@@ -7,6 +7,7 @@ use super::handover::{Cause, TRANSFER_TIMEOUT};
 use super::input::{Direction, Origin};
 use super::log_book::AcceptorState;
 use super::membership::on_join_request;
+use super::reconfiguring::DecisionSource;
 use super::report::Report;
 use super::vote_cache::CachedVote;
 use crate::types::{Ballot, Decree, Position, RareBranch};
@@ -56,18 +57,8 @@ impl Engine {
                 _ => {}
             }
         }
-        self.admission.note_caller(&self.cx, &from, message.header());
-        // A replica that may have lost data waits for members of a later configuration. A plain status does
-        // not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
-        if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
-            self.admission.note_later_configuration(&self.cx, message.header());
-        }
-        if let Named::StatusResponse(response) = &message {
-            self.admission.note_later_position(&self.cx, &from, response);
-        }
-        if let Named::InquiryResponse(response) = &message {
-            self.lagging.on_response(&self.cx, &from, response);
-        }
+        self.observe_sender(&from, &message);
+
         match message {
             subscriber_message!() => self.on_subscriber_message(&from, message),
             Named::Receipt(header, ()) => {
@@ -100,6 +91,23 @@ impl Engine {
         }
     }
 
+    /// Records what a message reveals about its sender, even if the message is dropped afterwards.
+    #[inline]
+    fn observe_sender(&mut self, from: &Origin, message: &Named) {
+        self.admission.note_caller(&self.cx, from, message.header());
+        // A replica that may have lost data waits for members of a later configuration. A plain status does
+        // not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
+        if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
+            self.admission.note_later_configuration(&self.cx, message.header());
+        }
+        if let Named::StatusResponse(response) = message {
+            self.admission.note_later_position(&self.cx, from, response);
+        }
+        if let Named::InquiryResponse(response) = message {
+            self.lagging.on_response(&self.cx, from, response);
+        }
+    }
+
     /// Handles a deferred message. Those about joining or retiring a configuration may come from outside of
     /// the current one, and all others must pass `verify`.
     pub(super) fn on_message(&mut self, from: Origin, message: &Named) {
@@ -109,21 +117,7 @@ impl Engine {
             }
             Named::DefunctConfiguration(header) => self.on_defunct(&from, header),
             message if message.header().configuration <= self.membership.defunct() => {
-                self.membership.answer_defunct(&self.cx, &mut self.out, &from);
-                let member = message.header().member;
-                let is_status = matches!(
-                    message,
-                    Named::StatusResponse(_) | Named::ReadIndexResponse(_) | Named::InquiryResponse(_)
-                );
-                if is_status && self.cx.is_peer(member, &from) {
-                    self.membership.invite_again(
-                        &self.cx,
-                        &mut self.out,
-                        &self.admission,
-                        &self.checkpoints,
-                        member,
-                    );
-                }
+                self.on_message_of_defunct_configuration(&from, message)
             }
             Named::Join(join) => self.on_join(&from, join),
             Named::JoinRequest(header) => {
@@ -134,6 +128,20 @@ impl Engine {
                     self.dispatch(from, message);
                 }
             }
+        }
+    }
+
+    /// Tells the sender that its configuration is retired. A current member may also get an invitation.
+    fn on_message_of_defunct_configuration(&mut self, from: &Origin, message: &Named) {
+        self.membership.answer_defunct(&self.cx, &mut self.out, from);
+
+        let member = message.header().member;
+        let is_status_reply = matches!(
+            message,
+            Named::StatusResponse(_) | Named::ReadIndexResponse(_) | Named::InquiryResponse(_)
+        );
+        if is_status_reply && self.cx.is_peer(member, from) {
+            self.membership.invite_again(&self.cx, &mut self.out, &self.admission, &self.checkpoints, member);
         }
     }
 
@@ -170,7 +178,7 @@ impl Engine {
                 self.leadership.note_response(&self.cx, response.status.header.member);
                 self.admission.note_inquiry_answer(&self.cx, &mut self.out, response);
             }
-            Named::ReconfigurationDecision(header) => self.on_decision(header, true),
+            Named::ReconfigurationDecision(header) => self.on_decision(header, DecisionSource::Message),
             // These message types were already handled by `receive` or `on_message`, or are invalid on a
             // packet connection.
             Named::Vote(_)
@@ -203,10 +211,9 @@ impl Engine {
         let sender = vote.header().member;
         // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its
         // sender is not a voting member [PROTO-7].
-        if vote.ballot() == Ballot::EMPTY
-            || vote.ballot().member == self.cx.settings.member
-            || !self.cx.is_voter(sender)
-        {
+        let has_invalid_ballot =
+            vote.ballot() == Ballot::EMPTY || vote.ballot().member == self.cx.settings.member;
+        if has_invalid_ballot || !self.cx.is_voter(sender) {
             self.out.warn_about(&self.cx, &from, sender, "a vote was dropped: not the sender's ballot");
             return;
         }
@@ -217,12 +224,9 @@ impl Engine {
         self.leadership.heard_vote(&self.cx, vote.ballot());
         // Limit the size of the vote cache only if votes cannot be processed right away. If they can, the
         // acceptor empties the cache during this call of the engine.
-        let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
-        self.acceptor.cache_verified(
-            &self.cx,
-            CachedVote { from, at: self.cx.now, vote, was_kept: false },
-            waits,
-        );
+        let votes_must_wait = self.cx.role == Role::Initializing || self.has_log_backlog();
+        let cached = CachedVote { from, received_at: self.cx.now, vote, was_kept: false };
+        self.acceptor.cache_verified(&self.cx, cached, votes_must_wait);
     }
 
     /// Returns true if the message may be passed to its handler [PROTO-56]. `sets_ballot` is true if the
@@ -273,7 +277,7 @@ impl Engine {
     /// disk does not delay it [PROTO-48].
     fn on_status_query(&mut self, from: &Origin, query: &Header) {
         if self.may_answer(query) {
-            let status = self.describe(&self.cx.durable_acceptor_state(), query);
+            let status = self.status_response(&self.cx.durable_acceptor_state(), query);
             self.out.answer(&self.cx, from, Named::StatusResponse(status));
             self.admission.note_query(&self.cx, &mut self.out, from, query);
             self.lagging.on_status_query(&self.cx, &self.checkpoints, from, query);
@@ -281,10 +285,10 @@ impl Engine {
     }
 
     fn on_read_index_query(&mut self, from: &Origin, query: &Header, number: u64) {
-        if self.may_answer(query) && self.cx.votes {
-            let status = self.describe(&self.cx.durable_acceptor_state(), query);
-            let is_own = self.cx.role == Role::Primary && status.header.ballot == self.cx.promised;
-            let is_chosen = is_own && status.header.decree <= self.cx.passed;
+        if self.may_answer(query) && self.cx.is_voting {
+            let status = self.status_response(&self.cx.durable_acceptor_state(), query);
+            let is_own_proposal = self.cx.role == Role::Primary && status.header.ballot == self.cx.promised;
+            let is_chosen = is_own_proposal && status.header.decree <= self.cx.passed;
             self.out.answer(
                 &self.cx,
                 from,
@@ -308,11 +312,11 @@ impl Engine {
         let (state, after) = if from.direction == Direction::Learn {
             (self.cx.durable_acceptor_state(), None)
         } else {
-            (self.cx.acceptor_state(), self.cx.log.gate())
+            (self.cx.acceptor_state(), self.cx.log.last_pending())
         };
         let response = InquiryResponse {
             number,
-            status: self.describe(&state, query),
+            status: self.status_response(&state, query),
             doubt: self.admission.doubt(&self.cx),
         };
         self.out.send_after(
@@ -324,13 +328,15 @@ impl Engine {
     }
 
     /// This replica's status, with the vote and the promise taken from `state`.
-    fn describe(&self, state: &AcceptorState, query: &Header) -> StatusResponse {
+    fn status_response(&self, state: &AcceptorState, query: &Header) -> StatusResponse {
         let newest = state.newest.position;
         let header = Header {
             decree: newest.decree,
             configuration: state.configuration,
             ..self.cx.own_header(newest.ballot)
         };
+        let heard_ago =
+            self.leadership.primary_heard_ago(&self.cx, &self.acceptor, &self.proposer, &self.subscription);
         // Omit the extra ballot of a pipelined vote if the vote belongs to an earlier configuration. The
         // header encodes the ballot's owner as an index into the current member list, which may no longer
         // contain that member.
@@ -338,12 +344,7 @@ impl Engine {
         StatusResponse {
             header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
             query: query.position(),
-            last_received_ago: i64::try_from(
-                self.leadership
-                    .primary_heard_ago(&self.cx, &self.acceptor, &self.proposer, &self.subscription)
-                    .as_millis(),
-            )
-            .unwrap_or(i64::MAX),
+            last_received_ago: i64::try_from(heard_ago.as_millis()).unwrap_or(i64::MAX),
             log: self.checkpoints.offered(&self.cx),
             max_ballot: state.promised,
             state: self.cx.role as u32,
@@ -359,12 +360,12 @@ impl Engine {
         if !is_current || !self.cx.is_peer(header.member, from) {
             return;
         }
-        let is_from_owner = header.member == self.cx.promised.member;
+        let is_from_primary = header.member == self.cx.promised.member;
         match signal {
-            Named::Busy(_) if is_from_owner => {
+            Named::Busy(_) if is_from_primary => {
                 self.leadership.postpone_election(&self.cx, &self.subscription)
             }
-            Named::TakeOver(_) if is_from_owner && header.decree == self.cx.accepted.decree() => {
+            Named::TakeOver(_) if is_from_primary && header.decree == self.cx.accepted.decree() => {
                 RareBranch::TookOver.reached();
                 self.handover.on_named(&self.cx);
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
@@ -423,6 +424,7 @@ impl Engine {
         // An idle answer tells the primary that this member needs no empty vote.
         let is_idle = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
             && self.acceptor.renew_acknowledgement(&self.cx, heartbeat.accepted);
+        let is_executing = self.cx.has_usable_state() && !self.checkpoints.stops_execution();
         let response = HeartbeatResponse {
             at: heartbeat.at,
             durable_decree: if is_idle { heartbeat.accepted } else { Decree::ZERO },
@@ -430,8 +432,7 @@ impl Engine {
             wants_to_save,
             payload: self.acceptor.payload(),
             period: Some(self.cx.heartbeat_period()),
-            executed: (self.cx.has_usable_state() && !self.checkpoints.stops_execution())
-                .then_some(self.cx.executed),
+            executed: if is_executing { Some(self.cx.executed) } else { None },
         };
         self.out.send(
             &self.cx,

@@ -18,6 +18,13 @@ use crate::format::Record;
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::{Header, Join, Message, Named, Vote};
 
+/// Where a `ReconfigurationDecision` comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DecisionSource {
+    Message,
+    FetchedLog,
+}
+
 impl Engine {
     /// Handles the end of the write of checkpoint 0, which holds the first list of members. Adopts `members`
     /// if the checkpoint is durable, and otherwise discards the list.
@@ -40,16 +47,15 @@ impl Engine {
         assert!(self.cx.log.all_durable(), "a decided vote is durable here");
         let mut header = self.cx.own_header(vote.ballot());
         header.checksum = checksum_of(&Message::ReconfigurationDecision(header));
-        // The decision leaves before it is logged here: peers may change first [PROTO-27].
+        // The decision is sent before it is logged here, so peers may switch first [PROTO-27].
         self.out.send(&self.cx, Destination::AllPeers, Named::ReconfigurationDecision(header));
         self.log_decision(header, proposal);
     }
 
     /// Handles a `ReconfigurationDecision`, which says that the accepted membership change is
     /// committed [PROTO-143]. A decision with a lower ballot than the accepted vote is valid too, because
-    /// both refer to the same change [HARD-337]. `live` is true for a message, and false for a fetched log
-    /// record.
-    pub(super) fn on_decision(&mut self, header: &Header, live: bool) {
+    /// both refer to the same change [HARD-337].
+    pub(super) fn on_decision(&mut self, header: &Header, source: DecisionSource) {
         let accepted = self.cx.accepted.position();
         if header.decree != accepted.decree || header.ballot > accepted.ballot {
             return;
@@ -60,7 +66,7 @@ impl Engine {
             }
             return;
         }
-        if live {
+        if source == DecisionSource::Message {
             // Abandon any running fetch from another member, because it depends on the old
             // configuration [XFER-21].
             self.learner.abandon_transfer(&mut self.out);
@@ -136,7 +142,7 @@ impl Engine {
         let me = self.cx.settings.member;
         let nodes = self.cx.configuration.members.nodes.iter().filter(|node| node.id != me);
         self.cx.peers = nodes.map(|node| (node.id, Peer::new(node))).collect();
-        self.cx.votes = self.cx.configuration.members.get(me).is_some_and(Node::is_voting);
+        self.cx.is_voting = self.cx.configuration.members.get(me).is_some_and(Node::is_voting);
         self.cx.voting_peers = self.cx.voters().count();
         self.apply_links();
         self.admission.forget_answers(&self.cx);
@@ -157,25 +163,23 @@ impl Engine {
     /// already defunct [HARD-307] [HARD-21].
     pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
         let number = header.configuration;
-        if number <= self.membership.defunct()
-            || number == u32::MAX
-            || !self.membership.is_known_address(&self.cx, from)
+        let is_new = number > self.membership.defunct() && number != u32::MAX;
+        if !is_new || !self.membership.is_known_address(&self.cx, from) {
+            return;
+        }
+        if number < self.cx.configuration.number || self.cx.role == Role::Inactive {
+            return self.membership.count_defunct_report(&self.cx, &mut self.out, header);
+        }
+
+        // The report concerns the configuration in which this replica is active, or a later one.
+        let claim = Claim::Defunct(number);
+        if matches!(self.cx.role, Role::Primary | Role::Preparing) {
+            self.on_objection(header.member, claim);
+        } else if self.claims.may_act_on(&self.cx, header.member, Subject::Defunct) && !self.learner.is_busy()
         {
-            return;
+            self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Defunct, claim);
+            self.initialize();
         }
-        if self.cx.configuration.number <= number && self.cx.role != Role::Inactive {
-            let claim = Claim::Defunct(number);
-            if matches!(self.cx.role, Role::Primary | Role::Preparing) {
-                self.on_objection(header.member, claim);
-            } else if self.claims.may_act_on(&self.cx, header.member, Subject::Defunct)
-                && !self.learner.is_busy()
-            {
-                self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Defunct, claim);
-                self.initialize();
-            }
-            return;
-        }
-        self.membership.count_defunct_report(&self.cx, &mut self.out, header);
     }
 
     /// Handles an invitation to a later configuration by catching up from the sender [PROTO-152]. A primary
@@ -185,31 +189,38 @@ impl Engine {
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
-        let own = self.cx.configuration.number;
+        let own_number = self.cx.configuration.number;
         // This replica needs no invitation. If it knows that the previous configuration is retired, it says
         // so, which ends the sender's invitations.
-        if number <= own {
+        if number <= own_number {
             if number <= self.membership.defunct().saturating_add(1) {
                 self.membership.answer_defunct(&self.cx, &mut self.out, from);
             }
             return;
         }
-        let trusted =
-            own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
+
+        let has_configuration = own_number > 0;
+        let is_primary = has_configuration && self.cx.role == Role::Primary;
+        if is_primary && !self.membership.is_known_address(&self.cx, from) {
+            return;
+        }
         // If a download from a member has timed out, ignore that member's invitations (Join messages) for a
         // while. Otherwise they might always arrive first, and this replica would never try another
         // member [XFER-53].
-        let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
-        if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
+        if !self.learner.takes_invitation(&self.cx, join.header.member) {
             return;
         }
-        let learn = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        let source = Source { member: join.header.member, learn, log: join.log };
-        let decree = self.window.learns_from(&self.cx);
+        if has_configuration && !self.follows_invitation(join) {
+            return;
+        }
+
+        let learn_address = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let source = Source { member: join.header.member, learn_address, log: join.log };
+        let first_needed = self.window.learns_from(&self.cx);
         // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
-        if own > 0 && decree >= join.log.min_decree_in_log && self.may_learn_from(join) {
+        if has_configuration && first_needed >= join.log.min_decree_in_log && self.may_learn_from(join) {
             self.start_learning(source);
-        } else if join.log.checkpointed_decree >= decree {
+        } else if join.log.checkpointed_decree >= first_needed {
             self.copy_state(source);
         }
     }
@@ -217,7 +228,7 @@ impl Engine {
     /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if
     /// earlier fetches made no progress and that member's checkpoint is recent enough to copy instead.
     fn may_learn_from(&self, join: &Join) -> bool {
-        self.learner.has_log(join.header.member)
+        self.learner.may_have_log(join.header.member)
             || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
     }
 
@@ -237,15 +248,16 @@ impl Engine {
         }
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
         // If the invitation (the Join message) is correct, the current configuration has no votes at or after
-        // decree `first` [PROTO-23].
-        let first = Decree(join.header.decree.0.wrapping_add(1));
+        // decree `first_of_next` [PROTO-23].
+        let first_of_next = Decree(join.header.decree.0.wrapping_add(1));
         // With pipelining, compare only committed decrees. A deposed primary may have proposed votes for
         // decrees after the last decree of its configuration.
-        let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
-        let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
-        if contradicted {
+        let own_decree =
+            if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
+        let is_contradicted = first_of_next <= own_decree && self.acceptor.has_recent_vote(&self.cx);
+        if is_contradicted {
             self.out.report(Report::Contradicted { member, claim });
         }
-        !contradicted
+        !is_contradicted
     }
 }

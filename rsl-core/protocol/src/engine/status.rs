@@ -183,7 +183,7 @@ impl Engine {
     #[must_use]
     pub fn status(&self) -> Status {
         let owner = self.cx.accepted.ballot().member;
-        let known = owner == self.cx.settings.member || self.cx.peers.contains_key(&owner);
+        let owner_is_member = owner == self.cx.settings.member || self.cx.peers.contains_key(&owner);
         let state = self.membership.state_configuration();
         Status {
             role: self.cx.role,
@@ -200,10 +200,10 @@ impl Engine {
             state_members: state.members.clone(),
             defunct: self.membership.defunct(),
             logs: self.cx.log.files().copied().collect(),
-            save_at: self.checkpoints.save_at(),
-            copy_at: self.checkpoints.copy_at(),
+            save_at: self.checkpoints.pending_decree(),
+            copy_at: self.checkpoints.copy_decree(),
             saving: self.checkpoints.is_saving(),
-            current_primary: (known && !owner.is_empty()).then_some(owner),
+            current_primary: (owner_is_member && !owner.is_empty()).then_some(owner),
             received_at: self.acceptor.received_at(),
             votes: self.cx.peers.iter().filter_map(|(id, peer)| Some((*id, peer.vote?))).collect(),
         }
@@ -216,28 +216,37 @@ impl Engine {
         if let Some(wait) = self.waits_for() {
             return Some(Unready::Waits(wait));
         }
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < self.cx.lately());
-        let silence = self.acceptor.silence(&self.cx, now);
+        if self.cx.lacks_state && self.cx.role != Role::Inactive {
+            return Some(Unready::LacksState);
+        }
+
+        let acceptor_reason = self.acceptor.reason_for_no_acks(&self.cx, now);
         match self.cx.role {
             Role::Inactive => Some(Unready::Inactive),
-            _ if self.cx.lacks_state => Some(Unready::LacksState),
-            Role::Initializing | Role::Preparing if silence == Some(Unready::LogHangs) => silence,
+            Role::Secondary => acceptor_reason,
+            Role::Primary if self.primary_is_working(now) => None,
+            Role::Primary => Some(Unready::NothingChosen),
+            Role::Initializing | Role::Preparing if acceptor_reason == Some(Unready::LogHangs) => {
+                acceptor_reason
+            }
             Role::Preparing => Some(Unready::Election),
             Role::Initializing if self.learner.is_busy() || self.admission.trails_non_voter(&self.cx) => {
                 Some(Unready::CatchesUp)
             }
-            Role::Initializing if silence == Some(Unready::HigherPromise) => silence,
+            Role::Initializing if acceptor_reason == Some(Unready::HigherPromise) => acceptor_reason,
             Role::Initializing => {
                 let silent: Vec<MemberId> =
                     self.cx.voters().filter(|id| !self.learner.has_answer(*id)).collect();
                 let has_majority = self.cx.voters().count() - silent.len() >= self.cx.others_needed();
                 Some(if has_majority { Unready::Election } else { Unready::NoMajority { silent } })
             }
-            Role::Primary => (!is_recent(self.proposer.last_chosen_at().max(self.heartbeats.idle_at()))
-                && !self.is_idle_alone())
-            .then_some(Unready::NothingChosen),
-            Role::Secondary => silence,
         }
+    }
+
+    /// Whether this primary has recently committed a vote, or has found that none is needed.
+    fn primary_is_working(&self, now: Instant) -> bool {
+        let confirmed_at = self.proposer.last_chosen_at().max(self.heartbeats.idle_at());
+        confirmed_at.is_some_and(|at| now.since(at) < self.cx.activity_window()) || self.is_idle_alone()
     }
 
     /// Builds the query for the members that a configuration change adds. The driver sends it to their learn
@@ -260,10 +269,10 @@ impl Engine {
     /// reason. A member that is missing from `probes` was not queried.
     #[must_use]
     pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
-        let absence = |node: &Node| {
-            let probe = probes.iter().find(|(member, _)| *member == node.id).map(|(_, probe)| probe);
+        let absent = |node: &Node| {
+            let probe = probes.iter().find(|(member, _)| *member == node.id);
             Some((node.id, absence(&self.cx, &self.checkpoints, node, probe)?))
         };
-        members.nodes.iter().filter_map(absence).collect()
+        members.nodes.iter().filter_map(absent).collect()
     }
 }

@@ -18,7 +18,7 @@ use crate::wire::{Heartbeat, Named};
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// After this many unanswered `Subscribe` requests, the secondary assumes that its primary does not support
 /// subscriptions.
-const ATTEMPTS: u32 = 7;
+const MAX_ATTEMPTS: u32 = 7;
 
 /// A secondary's subscription to its primary's heartbeats, in one term.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Subscription {
     /// The number of `Subscribe` requests sent since the last heartbeat.
     attempts: u32,
     /// The earliest time for the next `Subscribe` request.
-    asks_at: Instant,
+    subscribe_at: Instant,
     /// The connection to the primary has closed since the last heartbeat.
     is_closed: bool,
 }
@@ -49,11 +49,11 @@ impl Subscription {
         if self.last_heartbeat(cx).is_some_and(|(last, _)| last.at >= heartbeat.at) {
             return false;
         }
-        let asks_at = cx.now + 2 * cx.heartbeat_period();
+        let subscribe_at = cx.now + 2 * cx.heartbeat_period();
         *self = Subscription {
             term: cx.term(),
             heartbeat: Some((heartbeat, cx.now)),
-            asks_at,
+            subscribe_at,
             ..Subscription::default()
         };
         true
@@ -66,13 +66,15 @@ impl Subscription {
     /// Subscribes again immediately after the connection to the primary was reset. If the primary is alive,
     /// it replies with a heartbeat.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
-        self.asks_at = cx.now;
+        self.subscribe_at = cx.now;
     }
 
     /// How long a secondary waits to hear from its primary before it queries the status of the other members.
-    pub(super) fn silence(&self, cx: &Context) -> Duration {
+    pub(super) fn election_timeout(&self, cx: &Context) -> Duration {
+        if !cx.settings.fast_failover {
+            return cx.election_delay;
+        }
         match self.last_heartbeat(cx) {
-            _ if !cx.settings.fast_failover => cx.election_delay,
             Some(_) if self.is_closed => cx.stagger(cx.promised.member),
             Some(_) => cx.election_delay,
             // Without heartbeats, the periodic empty votes are the only sign that the primary is alive.
@@ -82,8 +84,8 @@ impl Subscription {
 
     /// Returns true if this secondary's primary has left all `Subscribe` attempts unanswered.
     pub(super) fn primary_gives_no_heartbeats(&self, cx: &Context) -> bool {
-        let Subscription { term, heartbeat, attempts, .. } = *self;
-        term == cx.term() && heartbeat.is_none() && attempts >= ATTEMPTS && cx.role == Role::Secondary
+        let has_given_up = self.heartbeat.is_none() && self.attempts >= MAX_ATTEMPTS;
+        cx.role == Role::Secondary && self.term == cx.term() && has_given_up
     }
 
     /// Returns when to send the next `Subscribe` request. A request is due in each new term, and whenever the
@@ -92,19 +94,20 @@ impl Subscription {
         if cx.role != Role::Secondary {
             return None;
         }
-        let by_setting = cx.settings.fast_failover
+        let settings_need_it = cx.settings.fast_failover
             || cx.settings.takes_turns_to_save()
             || cx.settings.read_lease.is_some();
-        let is_wanted = forwarder.has_writes() || (by_setting && !self.primary_gives_no_heartbeats(cx));
+        let is_wanted = forwarder.has_writes() || (settings_need_it && !self.primary_gives_no_heartbeats(cx));
         if !is_wanted {
             return None;
         }
+        let has_primary = cx.accepted.ballot() == cx.promised && cx.peers.contains_key(&cx.promised.member);
         // Heartbeats travel in the primary cookie, which version 1 lacks.
-        let has_primary = cx.accepted.ballot() == cx.promised
-            && cx.peers.contains_key(&cx.promised.member)
-            && cx.version.has_primary_cookie();
-        let is_new = self.term != cx.term();
-        has_primary.then_some(if is_new { cx.now } else { self.asks_at })
+        if !has_primary || !cx.version.has_primary_cookie() {
+            return None;
+        }
+        let is_new_term = self.term != cx.term();
+        Some(if is_new_term { cx.now } else { self.subscribe_at })
     }
 
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, forwarder: &Forwarder) {
@@ -114,9 +117,9 @@ impl Subscription {
         if self.term != cx.term() {
             *self = Subscription { term: cx.term(), ..Subscription::default() };
         }
-        let Subscription { attempts, asks_at, .. } = self;
-        *asks_at = cx.now + RESEND_INTERVAL.min(FIRST_PAUSE * (1 << ATTEMPTS.min(*attempts)));
-        *attempts = attempts.saturating_add(1);
+        let backoff = FIRST_PAUSE * (1 << self.attempts.min(MAX_ATTEMPTS));
+        self.subscribe_at = cx.now + backoff.min(RESEND_INTERVAL);
+        self.attempts = self.attempts.saturating_add(1);
         out.send(cx, Destination::Peer(cx.promised.member), Named::Subscribe(cx.term_header()));
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the steps of one call of the engine (a turn) in order, handles the application's commands, and
 //! computes when the next turn is due.
 
+use super::acceptor::AfterReply;
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{AbortReason, Destination, Effect, Output, QuestionId};
@@ -21,7 +22,7 @@ pub(super) struct Deferred {
 
 /// Returns the emptied list for reuse in the next call of the engine, which saves an allocation. A list whose
 /// capacity has grown too large is dropped instead.
-fn kept<T>(list: Vec<T>) -> Vec<T> {
+fn recycle<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
@@ -37,13 +38,13 @@ impl Engine {
     /// Handles the events and the due timers, and adds all results to `output`. `now` must never go
     /// backwards.
     pub fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
-        let last = self.cx.log.last();
+        let last_append = self.cx.log.last();
         self.run_turn(now, &mut events, &mut output.effects);
-        output.emptied = kept(events);
+        output.emptied = recycle(events);
         output.reads = self.reads.take_found().max(output.reads);
         self.forwarder.take_returned(&mut output.returned);
         output.lease = self.lease_until();
-        if self.cx.log.last() > last {
+        if self.cx.log.last() > last_append {
             output.progress = self.admission.progress_to_note(&self.cx).or(output.progress);
         }
     }
@@ -64,7 +65,7 @@ impl Engine {
         self.run_reads();
         before.check(self);
         self.out.swap(&mut output.effects);
-        output.emptied = kept(events);
+        output.emptied = recycle(events);
         output.reads = self.reads.take_found().max(output.reads);
         output.lease = self.lease_until();
     }
@@ -83,7 +84,8 @@ impl Engine {
         self.out.swap(effects);
         let before = Snapshot::of(self);
         let mut deferred = std::mem::take(&mut self.deferred);
-        self.leadership.expire_take_over(&self.cx, false);
+
+        self.leadership.expire_take_over(&self.cx);
         for event in events.drain(..) {
             self.take_event(event, &mut deferred);
         }
@@ -97,29 +99,28 @@ impl Engine {
         }
         self.on_cached_votes();
         self.on_messages(&mut deferred.messages);
-        self.deferred = Deferred { commands: kept(deferred.commands), messages: kept(deferred.messages) };
+        self.deferred =
+            Deferred { commands: recycle(deferred.commands), messages: recycle(deferred.messages) };
         self.leadership.on_closed_connections(&self.cx, &mut self.subscription);
+
         self.review_admission();
         self.pass_chosen();
         self.watch_progress();
         self.forwarder.run(&self.cx, &mut self.out, &mut self.proposer, &self.subscription);
         self.run_handover();
         self.propose_or_demote();
+
         self.run_timers();
         self.membership.invite_members(&self.cx, &mut self.out, &self.admission, &self.checkpoints);
         self.watch_lagging_members();
-        self.checkpoints.request_save(
-            &self.cx,
-            &mut self.out,
-            &self.membership,
-            &self.window,
-            &self.subscription,
-        );
+        self.request_save();
         // A due checkpoint may have held back the newest chosen vote until now.
         self.pass_chosen();
+
         self.run_reads();
         self.subscription.run(&self.cx, &mut self.out, &self.forwarder);
         self.run_heartbeats();
+
         before.check(self);
         self.out.swap(effects);
     }
@@ -144,8 +145,8 @@ impl Engine {
             }
             Event::Traffic(member) => self.leadership.note_traffic(member),
             Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
-            Event::SaveCheckpoint(decree) => self.checkpoints.want(decree),
-            Event::OrderCheckpoint(decree) => self.checkpoints.order(&self.cx, decree),
+            Event::SaveCheckpoint(decree) => self.checkpoints.order(decree),
+            Event::OrderCheckpoint(decree) => self.checkpoints.order_for_operator(&self.cx, decree),
             Event::Substitutes(offer) => self.checkpoints.substitute(&self.cx, offer),
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
@@ -176,13 +177,7 @@ impl Engine {
                 self.cx.log.appended(through);
                 // A checkpoint that is due may have been waiting for this append to become durable. Request
                 // the checkpoint now, before the next proposal adds another record to the log [XFER-34].
-                self.checkpoints.request_save(
-                    &self.cx,
-                    &mut self.out,
-                    &self.membership,
-                    &self.window,
-                    &self.subscription,
-                );
+                self.request_save();
                 self.check_promises();
                 self.check_majority();
             }
@@ -203,12 +198,22 @@ impl Engine {
         }
     }
 
+    fn request_save(&mut self) {
+        self.checkpoints.request_save(
+            &self.cx,
+            &mut self.out,
+            &self.membership,
+            &self.window,
+            &self.subscription,
+        );
+    }
+
     /// Handles a lost connection to `member` by resending, on the next connection, all messages that the
     /// member has not answered. Only the newest vote in flight is resent, and the member fetches the earlier
     /// ones.
     fn send_again(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
-        peer.moved_at = None;
+        peer.long_message_progress_at = None;
         let cx = &self.cx;
         let to = Destination::Peer(member);
         if cx.role == Role::Primary {
@@ -216,13 +221,12 @@ impl Engine {
             for placement in self.proposer.unacknowledged_placements(member) {
                 self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement.clone()));
             }
-        }
-        let vote = if cx.role == Role::Primary { self.proposer.unacknowledged_by(member) } else { None };
-        if let Some(vote) = vote {
-            RareBranch::SentAgain.reached();
-            // A sole voter sends a vote only once it is durable, as in `propose`.
-            let after = if cx.decides_alone() { cx.log.gate() } else { None };
-            self.out.send_after(to, Named::Vote(vote.clone()), after);
+            if let Some(vote) = self.proposer.unacknowledged_by(member) {
+                RareBranch::SentAgain.reached();
+                // A sole voter sends a vote only once it is durable, as in `propose`.
+                let after = if cx.decides_alone() { cx.log.last_pending() } else { None };
+                self.out.send_after(to, Named::Vote(vote.clone()), after);
+            }
         }
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {
             self.out.send(cx, to, Named::Prepare(prepare.clone()));
@@ -239,8 +243,10 @@ impl Engine {
     fn on_answered(&mut self, question: QuestionId, answer: Answer) {
         match answer {
             Answer::Accept(accept) => {
-                if self.acceptor.on_consent(&self.cx, &mut self.out, question, accept) {
-                    self.stand_after_relinquish();
+                if self.acceptor.on_consent(&self.cx, &mut self.out, question, accept)
+                    == AfterReply::StartElection
+                {
+                    self.schedule_election_after_relinquish();
                 }
             }
             Answer::MayLead(verdict) => self.on_may_lead(question, verdict),
@@ -255,7 +261,7 @@ impl Engine {
         self.cx.executed = decree;
         self.membership.note_executed(decree);
         if save_state {
-            self.checkpoints.request_at(decree);
+            self.checkpoints.on_client_request(decree);
         }
     }
 
@@ -298,8 +304,8 @@ impl Engine {
     fn on_traffic(&mut self) {
         while let Some(member) = self.leadership.take_traffic() {
             let Some(peer) = self.cx.peers.get_mut(&member) else { continue };
-            peer.moved_at = Some(self.cx.now);
-            if peer.votes {
+            peer.long_message_progress_at = Some(self.cx.now);
+            if peer.is_voting {
                 self.leadership.on_long_message(
                     &self.cx,
                     &mut self.out,
@@ -316,7 +322,7 @@ impl Engine {
     fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
         for (from, message) in &*messages {
-            if self.cx.stopped || self.cx.differs || self.cx.configuration.number != configuration {
+            if self.cx.stopped || self.cx.has_diverged || self.cx.configuration.number != configuration {
                 break;
             }
             self.on_message(*from, message);
@@ -402,29 +408,27 @@ impl Engine {
 
     /// Whether work is left over, so that the engine has to be called again at once.
     fn has_work(&self) -> bool {
-        let accepts = !self.has_log_backlog();
-        let demotion = self.cx.role != Role::Primary
+        let must_demote = self.cx.role != Role::Primary
             && self.proposer.is_primary()
             && !self.leadership.remains_primary(&self.cx, &self.proposer);
-        demotion
-            || self.handover.is_requested()
-            || self.handover.may_outbid(&self.proposer)
+        let has_handover_work = self.handover.is_requested() || self.handover.may_outbid(&self.proposer);
+        must_demote
+            || has_handover_work
             || self.forwarder.can_continue(&self.cx, &self.proposer, &self.subscription)
-            || match self.cx.role {
-                Role::Primary => {
-                    accepts
-                        && self.proposer.is_primary()
-                        && self.proposer.has_room(&self.cx)
-                        && self.takes_queued()
-                }
-                Role::Secondary if self.acceptor.cache().is_empty() => self.leadership.is_forced(),
-                Role::Secondary | Role::Preparing if !accepts => false,
-                Role::Secondary => true,
-                Role::Preparing => !self.acceptor.cache().is_empty(),
-                Role::Inactive => {
-                    self.cx.may_participate() || self.bootstrap.wants_members_persisted(&self.cx)
-                }
-                Role::Initializing => false,
+            || self.role_has_work()
+    }
+
+    fn role_has_work(&self) -> bool {
+        let has_cached_votes = !self.acceptor.cache().is_empty();
+        match self.cx.role {
+            Role::Primary => {
+                let can_propose = self.proposer.is_primary() && self.proposer.has_room(&self.cx);
+                can_propose && !self.has_log_backlog() && self.may_propose_queued()
             }
+            Role::Secondary | Role::Preparing if has_cached_votes => !self.has_log_backlog(),
+            Role::Secondary => self.leadership.is_forced(),
+            Role::Inactive => self.cx.may_participate() || self.bootstrap.wants_members_persisted(&self.cx),
+            Role::Preparing | Role::Initializing => false,
+        }
     }
 }

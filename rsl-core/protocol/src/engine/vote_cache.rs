@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 
 use super::input::Origin;
-use crate::types::{Decree, Instant};
+use crate::types::{Decree, Instant, Position};
 use crate::wire::Vote;
 
 /// The largest capacity, in votes, that an empty cache keeps.
-const KEPT_ROOM: usize = 16;
+const MAX_REUSED_CAPACITY: usize = 16;
 
 /// A vote, with the connection and time of its arrival.
 #[derive(Debug)]
 pub(super) struct CachedVote {
     pub(super) from: Origin,
-    pub(super) at: Instant,
+    pub(super) received_at: Instant,
     pub(super) vote: Vote,
     /// True if the vote revealed a gap in the log, and was kept while the replica fetched the missing votes.
     pub(super) was_kept: bool,
@@ -50,25 +50,16 @@ impl VoteCache {
 
     /// Adds a verified vote if it is newer than the last cached vote from the same sender [PROTO-49]. Votes
     /// from other senders are not compared, so that one sender's higher ballot cannot suppress another
-    /// sender's vote [HARD-305]. If `waits` is true (votes cannot be processed right away) and the cache is
-    /// full, the cache is cleared first [PROTO-50].
-    pub(super) fn push(&mut self, cached: CachedVote, waits: bool) {
-        let position = cached.vote.position();
+    /// sender's vote [HARD-305]. If `votes_must_wait` is true and the cache is full, the cache is cleared
+    /// first [PROTO-50].
+    pub(super) fn push(&mut self, cached: CachedVote, votes_must_wait: bool) {
         let sender = cached.vote.header().member;
-        let last = self.votes.iter().rev().find(|other| other.vote.header().member == sender);
-        let is_old = |last: &CachedVote| {
-            let last = last.vote.position();
-            if cached.vote.is_linked() {
-                // Compare ballots first, because a later term may start at an earlier decree.
-                (position.ballot, position.decree) <= (last.ballot, last.decree)
-            } else {
-                position.is_lower(&last) || position.is_same(&last)
-            }
-        };
-        if last.is_some_and(is_old) {
+        let last_from_sender = self.votes.iter().rev().find(|other| other.vote.header().member == sender);
+        if last_from_sender.is_some_and(|last| is_stale(&cached.vote, last.vote.position())) {
             return;
         }
-        if waits && self.len > self.max_len {
+
+        if votes_must_wait && self.len > self.max_len {
             self.clear();
         }
         self.len += cached.vote.encoded().len() as u64;
@@ -90,12 +81,23 @@ impl VoteCache {
     /// Reuses the buffer `emptied`, whose votes have been handled, unless the buffer has grown large. That
     /// saves an allocation for each vote.
     pub(super) fn reuse(&mut self, emptied: VecDeque<CachedVote>) {
-        if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= KEPT_ROOM {
+        if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= MAX_REUSED_CAPACITY {
             self.votes = emptied;
         }
     }
 
     pub(super) fn clear(&mut self) {
         self.take();
+    }
+}
+
+/// Whether `vote` repeats or precedes the vote at `last`, which came from the same sender.
+fn is_stale(vote: &Vote, last: Position) -> bool {
+    let position = vote.position();
+    if vote.is_linked() {
+        // Compare ballots first, because a later term may start at an earlier decree.
+        (position.ballot, position.decree) <= (last.ballot, last.decree)
+    } else {
+        position.is_lower(&last) || position.is_same(&last)
     }
 }

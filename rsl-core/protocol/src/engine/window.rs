@@ -44,14 +44,14 @@ impl Default for Window {
 pub(super) struct LogWindow {
     /// Whether this replica, as primary, may switch the set to linked votes (version 7), which allow several
     /// votes in flight.
-    begins: bool,
+    may_start_pipelining: bool,
     /// The newest vote that the primary has reported as chosen. This replica may receive the vote itself
     /// later.
     chosen: Option<Position>,
     /// The accepted but uncommitted votes, except the newest one. Always empty without pipelining.
     unpassed: VecDeque<Vote>,
     /// The position of the last re-proposal that was logged for an already committed decree.
-    repeated: Option<Position>,
+    relogged: Option<Position>,
     /// The last vote that was committed since this replica started. Set only if that vote is pipelined.
     last_passed: Option<Vote>,
 }
@@ -78,11 +78,15 @@ impl Newest {
     /// Returns true if this vote equals or supersedes the lost vote at `missing`.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
-        // With pipelining, a vote for a later decree may still have a lower ballot than the missing vote, so
-        // the ballots must be compared too.
-        let is_newer = own.ballot >= missing.ballot;
-        (own.decree > missing.decree && (is_newer || !self.is_linked))
-            || (own.decree == missing.decree && is_newer)
+        if own.decree < missing.decree {
+            return false;
+        }
+        // Without pipelining, a later decree is enough. With it, a vote for a later decree may still have a
+        // lower ballot than the missing vote, so the ballots must be compared too.
+        if own.decree > missing.decree && !self.is_linked {
+            return true;
+        }
+        own.ballot >= missing.ballot
     }
 
     /// Returns true if a log that ends with `self` is less up to date than a log that ends with `other`. A
@@ -126,7 +130,7 @@ impl LogWindow {
     }
 
     pub(super) const fn permit_pipelining(&mut self, yes: bool) {
-        self.begins = yes;
+        self.may_start_pipelining = yes;
     }
 
     /// Returns true if a member whose log ends with `other` has entries that this replica needs.
@@ -136,8 +140,8 @@ impl LogWindow {
             // The other member also counts as ahead if it holds a newer re-proposal of the last committed
             // decree. Members that accepted the re-proposal would reject this replica as a candidate until
             // this replica holds it too.
-            let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
-            other.position.decree >= first && own.is_behind(other)
+            let lowest_useful = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
+            other.position.decree >= lowest_useful && own.is_behind(other)
         } else {
             other.position.is_higher(&own.position)
         }
@@ -149,7 +153,8 @@ impl LogWindow {
             return Some(&cx.accepted);
         }
         let first = self.unpassed.front()?.decree();
-        self.unpassed.get(usize::try_from(decree.0.checked_sub(first.0)?).ok()?)
+        let index = decree.0.checked_sub(first.0)?;
+        self.unpassed.get(usize::try_from(index).ok()?)
     }
 
     /// Classifies a received vote by its position relative to the local log [PROTO-77..79] [V7-12].
@@ -196,8 +201,8 @@ impl LogWindow {
     /// If the last committed decree was logged again after its commit, returns the ballot of that repeated
     /// vote. Recovery cannot tell that the decree was already committed, so it would reject a following vote
     /// with a lower ballot [V7-21].
-    pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
-        self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
+    pub(super) fn relogged_ballot(&self, cx: &Context) -> Option<Ballot> {
+        self.relogged.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
     /// Updates the window before a pipelined vote is accepted at position `vote`. Moves the current newest
@@ -206,7 +211,7 @@ impl LogWindow {
         let decree = vote.decree;
         assert!(decree >= cx.passed, "what has passed remains");
         if decree == cx.passed {
-            self.repeated = Some(vote);
+            self.relogged = Some(vote);
         }
         let newest = cx.accepted.decree();
         if decree > newest {
@@ -235,7 +240,7 @@ impl LogWindow {
         if cx.accepted.link().is_some() {
             return Some(Link::to(&cx.accepted));
         }
-        (self.begins && cx.version.has_payload()).then_some(Link::Activation)
+        (self.may_start_pipelining && cx.version.has_payload()).then_some(Link::Activation)
     }
 
     /// Records a primary's report that its vote at `chosen` is committed. Only the ballot's owner may report
@@ -259,7 +264,7 @@ impl LogWindow {
     /// are fetched again, because they may have to be replaced.
     pub(super) fn learns_from(&self, cx: &Context) -> Decree {
         let newest = cx.accepted.decree();
-        let first = if self.repeated_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
+        let first = if self.relogged_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
         if cx.accepted.is_linked() { newest.min(first) } else { newest }
     }
 }
@@ -268,7 +273,8 @@ impl LogWindow {
 pub(super) fn replaces_values(cx: &Context, vote: &Vote) -> bool {
     let decree = vote.decree();
     let newest = cx.accepted.decree();
-    vote.link().is_some()
-        && cx.accepted.ballot() != Ballot::EMPTY
-        && (decree < newest || (decree == newest && !vote.same_proposal(&cx.accepted)))
+    if vote.link().is_none() || cx.accepted.ballot() == Ballot::EMPTY {
+        return false;
+    }
+    decree < newest || (decree == newest && !vote.same_proposal(&cx.accepted))
 }

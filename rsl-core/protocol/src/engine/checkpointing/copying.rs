@@ -4,7 +4,7 @@
 
 use std::net::SocketAddrV4;
 
-use super::{COPY_PAUSE, Checkpointing, PendingSave};
+use super::{Checkpointing, MAX_COPY_BACKOFF, PendingSave};
 use crate::engine::context::{Context, Role};
 use crate::engine::effect::FetchId;
 use crate::engine::emitter::Emitter;
@@ -14,42 +14,45 @@ use crate::types::Decree;
 use crate::wire::LogRange;
 
 impl Checkpointing {
-    pub(in crate::engine) const fn copy_at(&self) -> Option<Decree> {
-        self.copy_at
+    pub(in crate::engine) const fn copy_decree(&self) -> Option<Decree> {
+        self.copy_decree
     }
 
     pub(in crate::engine) fn set_saves_itself(&mut self, cx: &Context, yes: bool) {
         self.saves_itself = yes;
-        if let Some(at) = self.copy_at.take_if(|_| yes) {
-            self.want_copy(cx, at);
+        if yes && let Some(decree) = self.copy_decree.take() {
+            // This turns the wanted copy into a save.
+            self.want_copy(cx, decree);
         }
     }
 
     /// Whether this primary copies checkpoints instead of saving them. If the application keeps its state on
     /// disk, a checkpoint is useful only to the member that saved it, so the primary saves its own.
     pub(super) fn copies_checkpoints(&self, cx: &Context) -> bool {
-        cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
+        let must_save_itself = cx.decides_alone() || cx.settings.stores_state || self.saves_itself;
+        cx.role == Role::Primary && !must_save_itself
     }
 
-    /// Requests a checkpoint at decree `at`. A primary copies it from another member, so that its own
+    /// Requests a checkpoint at `decree`. A primary copies it from another member, so that its own
     /// execution need not pause. Any other replica saves the checkpoint itself.
-    pub(in crate::engine) fn want_copy(&mut self, cx: &Context, at: Decree) {
+    pub(in crate::engine) fn want_copy(&mut self, cx: &Context, decree: Decree) {
         if self.copies_checkpoints(cx) {
             // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for
             // one.
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
             }
-            self.schedule_copy(cx, at);
-        } else if self.current().0 < at {
-            self.pending = Some(PendingSave { at, requested: true });
+            self.schedule_copy(cx, decree);
+        } else if self.newest_decree() < decree {
+            self.pending = Some(PendingSave { decree, requested: true });
         }
     }
 
-    pub(super) fn schedule_copy(&mut self, cx: &Context, at: Decree) {
-        if self.copy_at.replace(at).is_none() {
-            self.first_copy_at = at;
+    pub(super) fn schedule_copy(&mut self, cx: &Context, decree: Decree) {
+        if self.copy_decree.is_none() {
+            self.oldest_copy_decree = decree;
         }
+        self.copy_decree = Some(decree);
         self.query_at = Some(cx.now.max(self.copy_after));
     }
 
@@ -61,13 +64,14 @@ impl Checkpointing {
         from: SocketAddrV4,
         log: &LogRange,
     ) {
+        let Some(requested) = self.copy_decree else { return };
         // Accept a checkpoint that satisfies only the oldest open request. Waiting for the newest would never
         // end if requests arrive faster than the secondaries save.
-        let oldest = self.first_copy_at.max(self.current().0.next());
-        let wanted = self.copy_at.is_some_and(|at| log.checkpointed_decree >= at.min(oldest));
+        let oldest = self.oldest_copy_decree.max(self.newest_decree().next());
+        let is_new_enough = log.checkpointed_decree >= requested.min(oldest);
         // After a failure, wait, and then prefer another source.
-        let pauses = cx.now < self.copy_after || self.copy_source == Some(from);
-        if wanted && !pauses && self.copying.is_none() {
+        let backs_off = cx.now < self.copy_after || self.copy_source == Some(from);
+        if is_new_enough && !backs_off && self.copying.is_none() {
             self.query_at = None;
             self.copy_source = Some(from);
             self.copying = Some(out.fetch_checkpoint(cx, from, log));
@@ -82,20 +86,27 @@ impl Checkpointing {
         fetch: FetchId,
         outcome: FetchOutcome,
     ) -> Option<CheckpointInfo> {
-        self.copying.take_if(|copying| *copying == fetch)?;
+        if self.copying != Some(fetch) {
+            return None;
+        }
+        self.copying = None;
+
         // Clear the request even if the copy failed. The next vote schedules a retry, which waits until
         // `copy_after`.
-        let wanted = self.copy_at.take();
+        let wanted = self.copy_decree.take();
         if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
-            if let Some(at) = wanted.filter(|at| *at > decree && self.copies_checkpoints(cx)) {
-                self.schedule_copy(cx, at);
+            if let Some(wanted) = wanted
+                && wanted > decree
+                && self.copies_checkpoints(cx)
+            {
+                self.schedule_copy(cx, wanted);
             }
             self.copy_failures = 0;
             self.copy_source = None;
             Some(CheckpointInfo { decree, size })
         } else {
-            let pause = cx.settings.checkpoint_query_interval * (1 << self.copy_failures.min(6));
-            self.copy_after = cx.now + pause.min(COPY_PAUSE);
+            let backoff = cx.settings.checkpoint_query_interval * (1 << self.copy_failures.min(6));
+            self.copy_after = cx.now + backoff.min(MAX_COPY_BACKOFF);
             self.copy_failures = self.copy_failures.saturating_add(1);
             None
         }

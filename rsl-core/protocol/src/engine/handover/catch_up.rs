@@ -8,7 +8,7 @@ use std::mem;
 use std::time::Duration;
 
 use crate::engine::context::Context;
-use crate::engine::pace::Brake;
+use crate::engine::pace::Throttle;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::HeartbeatResponse;
 
@@ -19,7 +19,7 @@ const SHORT_ROUND: Duration = Duration::from_millis(250);
 /// An order lasts this long unless it is repeated, so that it does not outlive its caller by much.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Slowed writes wait this long for the successor's next decree. Releasing them all undoes its progress.
-const BRAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const THROTTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The primary gives up a successor that applies nothing for this long: it is down, hangs, or saves.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,16 +29,16 @@ pub(super) struct CatchUp {
     pub(super) ordered_at: Instant,
     round_began_at: Instant,
     /// The last committed decree at the start of the round.
-    goal: Decree,
+    round_target: Decree,
     /// Whether the previous round was short.
     was_short: bool,
     /// The last decree that the successor has reported as applied.
     executed: Option<Decree>,
     /// When the successor was last seen to work on its backlog.
-    worked_at: Instant,
+    progress_at: Instant,
     /// Set while the writes are slowed. Each vote then costs credit, which the successor earns by applying
     /// decrees.
-    pub(super) brake: Option<Brake>,
+    pub(super) throttle: Option<Throttle>,
     /// The empty votes that the successor has yet to apply. They cost no credit, so they must earn none.
     empty_votes: Vec<Decree>,
 }
@@ -49,11 +49,11 @@ impl CatchUp {
             member,
             ordered_at: cx.now,
             round_began_at: cx.now,
-            goal: cx.passed,
+            round_target: cx.passed,
             was_short: false,
             executed: None,
-            worked_at: cx.now,
-            brake: None,
+            progress_at: cx.now,
+            throttle: None,
             empty_votes: Vec::new(),
         }
     }
@@ -66,31 +66,35 @@ impl CatchUp {
         };
         // The round is measured between the departures of two heartbeats, so distance does not lengthen it.
         let is_short = response.at.since(self.round_began_at) <= SHORT_ROUND;
-        let applied = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));
+        let newly_applied = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));
         self.executed = self.executed.max(Some(executed));
+
         // One decree may take long. The successor does not count as hung while this primary is no faster.
-        if applied > 0 || cx.executed < self.goal {
-            self.worked_at = cx.now;
-            if !is_short && self.brake.is_none() {
+        if newly_applied > 0 || cx.executed < self.round_target {
+            self.progress_at = cx.now;
+            if !is_short && self.throttle.is_none() {
                 RareBranch::SlowedForSuccessor.reached();
-                self.brake = Some(Brake::new(self.member));
+                self.throttle = Some(Throttle::new(self.member));
             }
         }
-        let empty = self.empty_votes.extract_if(.., |decree| *decree <= executed).count();
-        if let Some(brake) = &mut self.brake {
-            brake.earn(applied.saturating_sub(empty as u64));
+
+        let applied_empty_votes = self.empty_votes.extract_if(.., |decree| *decree <= executed).count();
+        if let Some(throttle) = &mut self.throttle {
+            throttle.earn(newly_applied.saturating_sub(applied_empty_votes as u64));
         }
-        if executed < self.goal {
+        if executed < self.round_target {
             return false;
         }
+
         // The round is over, and the next one begins.
         self.round_began_at = cx.now;
-        self.goal = cx.passed;
+        self.round_target = cx.passed;
         let was_short = mem::replace(&mut self.was_short, is_short);
-        if is_short && !was_short && self.brake.is_some() {
+        let is_first_short_round = is_short && !was_short;
+        if is_first_short_round && self.throttle.is_some() {
             // The votes that were committed during this round may still take long to apply. So a second short
             // round is required, which begins without credit.
-            self.brake = Some(Brake::new(self.member));
+            self.throttle = Some(Throttle::new(self.member));
             return false;
         }
         is_short
@@ -98,23 +102,25 @@ impl CatchUp {
 
     /// Charges for a proposed vote. `is_queued` is false for an empty vote.
     pub(super) fn charge(&mut self, decree: Decree, is_queued: bool) {
-        match &mut self.brake {
-            Some(brake) if is_queued => brake.spend(),
+        match &mut self.throttle {
+            Some(throttle) if is_queued => throttle.spend(),
             Some(_) => self.empty_votes.push(decree),
             None => {}
         }
     }
 
     pub(super) fn gives_up_at(&self) -> Instant {
-        (self.ordered_at + ORDER_TIMEOUT).min(self.ordered_at.max(self.worked_at) + PROGRESS_TIMEOUT)
+        let order_expires_at = self.ordered_at + ORDER_TIMEOUT;
+        let counts_as_hung_at = self.ordered_at.max(self.progress_at) + PROGRESS_TIMEOUT;
+        order_expires_at.min(counts_as_hung_at)
     }
 
     /// When the writes stop waiting for a successor that makes no progress.
-    pub(super) fn releases_brake_at(&self) -> Option<Instant> {
-        self.brake.is_some().then(|| self.worked_at + BRAKE_TIMEOUT)
+    pub(super) fn releases_throttle_at(&self) -> Option<Instant> {
+        self.throttle.is_some().then(|| self.progress_at + THROTTLE_TIMEOUT)
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.releases_brake_at().map_or(self.gives_up_at(), |at| at.min(self.gives_up_at()))
+        self.releases_throttle_at().map_or(self.gives_up_at(), |at| at.min(self.gives_up_at()))
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Candidate {
     /// The Prepare message, including its checksum. It is kept so that the candidate can resend it.
     prepare: Prepare,
     /// The number of the log append that persists this replica's own promise.
-    promised: AppendSeq,
+    own_promise: AppendSeq,
     /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
     freshest: Vote,
     /// When the Prepare was last due to be sent to all peers. Resends to disconnected peers alone do not
@@ -60,16 +60,16 @@ impl Leadership {
         mut prepare: Prepare,
         is_in_place: bool,
     ) {
-        self.has_refused = false;
-        let patience = if is_in_place { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
+        self.has_refused_candidate = false;
+        let timeout = if is_in_place { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
         self.promotion = None;
         prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
         self.candidate = Some(Candidate {
             prepare,
-            promised: cx.log.last(),
+            own_promise: cx.log.last(),
             freshest: cx.accepted.clone(),
             sent_at: cx.now,
-            gives_up_at: cx.now + patience,
+            gives_up_at: cx.now + timeout,
             retry_at: None,
             promises: BTreeSet::new(),
             resend_at: cx.now + self.next_pause(cx, RESEND_INTERVAL),
@@ -84,21 +84,24 @@ impl Leadership {
         promise: PrepareAccepted,
     ) {
         let position = promise.header.position();
-        let counts = cx.is_voter(promise.header.member);
         let Some(candidate) = &mut self.candidate else { return };
-        if !counts || !position.is_same(&candidate.prepare.header.position()) {
+        if !cx.is_voter(promise.header.member) || !position.is_same(&candidate.prepare.header.position()) {
             return;
         }
+
+        // A correct member reports no vote beyond the Prepare, except a later decree with pipelining.
         let reported = promise.vote.position();
+        let is_linked = candidate.freshest.is_linked();
+        if reported.ballot > position.ballot || (reported.decree > position.decree && !is_linked) {
+            return;
+        }
+
         // With pipelining, the candidate need not adopt the vote that the promise reports, because its own
         // log already holds every committed vote [V7-17].
-        let is_linked = candidate.freshest.is_linked();
-        if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
-            return;
-        }
         let freshest = candidate.freshest.position();
-        if !is_linked && reported.decree == freshest.decree && reported.ballot > freshest.ballot {
-            if !reported_vote_is_sound(&promise) {
+        let is_fresher = reported.decree == freshest.decree && reported.ballot > freshest.ballot;
+        if is_fresher && !is_linked {
+            if !reported_vote_is_intact(&promise) {
                 return out.report(Report::BadVoteChecksum(promise.header.member));
             }
             candidate.freshest = promise.vote;
@@ -117,7 +120,7 @@ impl Leadership {
     pub(in crate::engine) fn take_victory(&mut self, cx: &Context) -> Option<Vote> {
         let candidate = self.candidate.take_if(|candidate| {
             let has_majority = candidate.promises.len() >= cx.others_needed();
-            has_majority && cx.log.is_durable(candidate.promised)
+            has_majority && cx.log.is_durable(candidate.own_promise)
         })?;
         assert_eq!(candidate.prepare.header.ballot, cx.promised, "a candidate owns the promised ballot");
         Some(candidate.freshest)
@@ -144,7 +147,7 @@ impl Leadership {
 
     pub(in crate::engine) fn candidacy_deadline(&self) -> Option<Instant> {
         let candidate = self.candidate.as_ref()?;
-        candidate.retry_at.into_iter().chain([candidate.resend_at]).min()
+        [candidate.retry_at, Some(candidate.resend_at)].into_iter().flatten().min()
     }
 
     /// Runs the timers of a candidate [PROTO-95].
@@ -155,46 +158,56 @@ impl Leadership {
         claims: &Claims,
     ) -> Candidacy {
         let Some(candidate) = &self.candidate else { return Candidacy::Continues };
-        let resend_due = cx.now >= candidate.resend_at;
         if is_due(candidate.retry_at, cx.now) {
             return Candidacy::NeedsHigherBallot;
         }
-        if resend_due && (cx.now > candidate.gives_up_at || claims.objections_are_confirmed(cx, None)) {
+        if cx.now < candidate.resend_at {
+            return Candidacy::Continues;
+        }
+        if cx.now > candidate.gives_up_at || claims.objections_are_confirmed(cx, None) {
             return Candidacy::Failed;
         }
-        if resend_due {
-            let message = Named::Prepare(candidate.prepare.clone());
-            // The Prepare is normally resent only when the link to a peer has been idle for a timeout. Join
-            // messages go out every second, so the link may never be idle [PROTO-150]. Therefore the Prepare
-            // is also resent after two timeouts, regardless of other traffic.
-            let unheard = candidate.sent_at + cx.settings.receive_timeout;
-            let has_promised = |member: &MemberId| candidate.promises.contains(member);
-            let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
-            if cx.settings.fast_failover && is_cheap {
-                // Resend the Prepare early. A peer may have ignored it while waiting for status replies, or
-                // missed it while reconnecting.
-                out.resend_to_idle(cx, &message, has_promised);
-            } else {
-                out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);
-            }
-            let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
-            if let Some(candidate) = &mut self.candidate {
-                candidate.resend_at = resend_at;
-                // Advance `sent_at` only when the resend was due for all peers. Resends to disconnected peers
-                // are more frequent. If they advanced `sent_at`, the connected peers would never get a
-                // resend.
-                if cx.now >= unheard + cx.settings.receive_timeout {
-                    candidate.sent_at = cx.now;
-                }
-            }
+
+        let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
+        if let Some(candidate) = &mut self.candidate {
+            candidate.resend_prepare(cx, out);
+            candidate.resend_at = resend_at;
         }
         Candidacy::Continues
     }
 }
 
+impl Candidate {
+    /// Resends the Prepare to the voters that have not promised.
+    fn resend_prepare(&mut self, cx: &Context, out: &mut Emitter) {
+        let message = Named::Prepare(self.prepare.clone());
+        let has_promised = |member: &MemberId| self.promises.contains(member);
+        // The Prepare is normally resent only when the link to a peer has been idle for a timeout. Join
+        // messages go out every second, so the link may never be idle [PROTO-150]. Therefore the Prepare is
+        // also resent after two timeouts, regardless of other traffic.
+        let first_timeout_at = self.sent_at + cx.settings.receive_timeout;
+        let second_timeout_at = first_timeout_at + cx.settings.receive_timeout;
+
+        let promises_are_short = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
+        if cx.settings.fast_failover && promises_are_short {
+            // Resend the Prepare early. A peer may have ignored it while waiting for status replies, or
+            // missed it while reconnecting.
+            out.resend_to_idle(cx, &message, has_promised);
+        } else {
+            out.resend(cx, &message, cx.settings.prepare_retry_interval, first_timeout_at, has_promised);
+        }
+
+        // Advance `sent_at` only when the resend was due for all peers. Resends to disconnected peers are
+        // more frequent. If they advanced `sent_at`, the connected peers would never get a resend.
+        if cx.now >= second_timeout_at {
+            self.sent_at = cx.now;
+        }
+    }
+}
+
 /// Verifies the checksum of the vote in `promise`. The empty placeholder vote at the start of a configuration
 /// has no checksum, and is also valid [WIRE-92] [HARD-31].
-fn reported_vote_is_sound(promise: &PrepareAccepted) -> bool {
+fn reported_vote_is_intact(promise: &PrepareAccepted) -> bool {
     let vote = &promise.vote;
     (vote.ballot() == Ballot::EMPTY && vote.header().checksum == 0) || vote.checksum_is_valid()
 }

@@ -6,8 +6,8 @@
 use std::mem;
 use std::time::Duration;
 
-use super::Leadership;
 use super::timer::Reason;
+use super::{Leadership, LivePrimary};
 use crate::engine::acceptor::Acceptor;
 use crate::engine::context::{Context, Role};
 use crate::engine::learner::Learner;
@@ -19,13 +19,13 @@ use crate::types::{Ballot, MemberId, RareBranch};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 impl Leadership {
-    /// The pause before a step of an election is retried. It is at most `usual`.
-    pub(super) fn next_pause(&mut self, cx: &Context, usual: Duration) -> Duration {
+    /// The pause before a step of an election is retried. It is at most `max_pause`.
+    pub(super) fn next_pause(&mut self, cx: &Context, max_pause: Duration) -> Duration {
         if !cx.settings.fast_failover {
-            return usual;
+            return max_pause;
         }
-        self.pause = (self.pause * 3 / 2).max(FIRST_PAUSE).min(usual);
-        self.pause
+        self.retry_pause = (self.retry_pause * 3 / 2).max(FIRST_PAUSE).min(max_pause);
+        self.retry_pause
     }
 
     /// Resets the election timer when a heartbeat arrives from the primary.
@@ -33,7 +33,7 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Heartbeat);
         self.live_primary = None;
         if cx.role == Role::Secondary {
-            self.pause = Duration::ZERO;
+            self.retry_pause = Duration::ZERO;
         }
     }
 
@@ -42,7 +42,8 @@ impl Leadership {
     /// that far apart.
     pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
         if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
-            self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
+            let next_vote_due_at = cx.now + cx.settings.heartbeat_interval;
+            self.live_primary = Some(LivePrimary { member: ballot.member, next_vote_due_at });
         }
     }
 
@@ -57,14 +58,20 @@ impl Leadership {
         if cx.settings.fast_failover && cx.role == Role::Primary && proposer.holds_office() {
             return Duration::ZERO;
         }
-        let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
-        // A long message in transit also counts as contact with a primary. Until a new primary sends its
-        // first heartbeat, a long promise or vote is the only sign that this primary exists.
-        let counts_traffic = cx.settings.fast_failover || heartbeat.is_some();
-        let traffic = counts_traffic.then_some(self.traffic.heard_at());
-        let is_closed = heartbeat.is_some() && subscription.is_closed();
-        let heard = if is_closed { None } else { heartbeat.max(acceptor.received_at()).max(traffic) };
-        cx.now.since(heard.max(self.live_primary.map(|(_, due)| due)).unwrap_or_default())
+
+        // Take the latest of all signs of life. `None` is earlier than any time.
+        let mut heard_at = self.live_primary.map(|primary| primary.next_vote_due_at);
+        let heartbeat_at = subscription.last_heartbeat(cx).map(|(_, received_at)| received_at);
+        let primary_has_disconnected = heartbeat_at.is_some() && subscription.is_closed();
+        if !primary_has_disconnected {
+            heard_at = heard_at.max(heartbeat_at).max(acceptor.received_at());
+            // A long message in transit also counts as contact with a primary. Until a new primary sends its
+            // first heartbeat, a long promise or vote is the only sign that this primary exists.
+            if cx.settings.fast_failover || heartbeat_at.is_some() {
+                heard_at = heard_at.max(Some(self.traffic.heard_at()));
+            }
+        }
+        cx.now.since(heard_at.unwrap_or_default())
     }
 
     pub(in crate::engine) fn note_closed(&mut self, member: MemberId) {
@@ -77,11 +84,11 @@ impl Leadership {
             return;
         }
         let closed = mem::take(&mut self.closed);
-        self.live_primary.take_if(|(primary, _)| closed.contains(primary));
-        if closed.contains(&cx.promised.member)
-            && cx.settings.fast_failover
-            && subscription.last_heartbeat(cx).is_some()
-        {
+        self.live_primary.take_if(|primary| closed.contains(&primary.member));
+
+        let has_lost_primary =
+            closed.contains(&cx.promised.member) && subscription.last_heartbeat(cx).is_some();
+        if has_lost_primary && cx.settings.fast_failover {
             RareBranch::PrimaryClosed.reached();
             subscription.on_primary_closed();
             self.set_timer(cx, subscription, Reason::PrimaryClosed);
@@ -100,7 +107,7 @@ impl Leadership {
             return;
         }
         self.set_timer(cx, subscription, Reason::NewConfiguration { primary });
-        self.pause = Duration::ZERO;
+        self.retry_pause = Duration::ZERO;
     }
 
     /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The

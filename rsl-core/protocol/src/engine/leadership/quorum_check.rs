@@ -32,20 +32,37 @@ pub(super) struct QuorumCheck {
     /// The time of the last check.
     checked_at: Instant,
     /// How long votes have been in flight since a majority last replied.
-    unanswered: Duration,
-    /// The members that have replied since `unanswered` was last reset.
+    majority_wait: Duration,
+    /// The members that have replied since `majority_wait` was last reset.
     answered: Vec<MemberId>,
     /// How long the log has been stuck on the same pending write.
-    hanging: Duration,
+    log_wait: Duration,
     /// The oldest pending log write at the time of the last check.
-    hangs_at: Option<AppendSeq>,
+    oldest_write: Option<AppendSeq>,
 }
 
 impl QuorumCheck {
+    /// Adds the time since the last check to the waits that are still running.
+    fn add_waiting_time(&mut self, cx: &Context, proposer: &Proposer) {
+        let elapsed = cx.now.since(self.checked_at).min(2 * RESEND_INTERVAL);
+        self.checked_at = cx.now;
+
+        let oldest_write = cx.log.first_pending();
+        let is_same_write = oldest_write.is_some() && oldest_write == self.oldest_write;
+        self.log_wait = if is_same_write { self.log_wait + elapsed } else { Duration::ZERO };
+        self.oldest_write = oldest_write;
+
+        if proposer.has_votes_in_flight() {
+            self.majority_wait += elapsed;
+        } else {
+            self.reset_majority_wait();
+        }
+    }
+
     /// Restarts the wait for a majority. Called when a majority has replied, or when no reply is needed.
-    fn majority_answered(&mut self) {
+    fn reset_majority_wait(&mut self) {
         self.answered.clear();
-        self.unanswered = Duration::ZERO;
+        self.majority_wait = Duration::ZERO;
     }
 }
 
@@ -54,33 +71,39 @@ impl Leadership {
     /// pending.
     pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
         if cx.log.all_durable() {
-            self.check.checked_at = cx.now;
+            self.quorum_check.checked_at = cx.now;
         }
     }
 
     /// Resets the time spent waiting for a majority, so that it does not carry over into the next term.
     pub(in crate::engine) fn reset_quorum_check(&mut self) {
-        self.check.majority_answered();
+        self.quorum_check.reset_majority_wait();
     }
 
     /// Records that `member` has replied to this replica. Even a refusal proves that the member is reachable.
     pub(in crate::engine) fn note_response(&mut self, cx: &Context, member: MemberId) {
         if !cx.is_voter(member) {
             return;
-        } else if cx.role != Role::Primary {
+        }
+        if cx.role != Role::Primary {
+            // A primary that has failed records who answers, to tell whether the others can elect a
+            // successor without it.
             self.answered_at.retain(|known, _| cx.is_voter(*known));
-            return self.answered_at.extend(self.failed_at.map(|_| (member, cx.now)));
+            if self.failed_at.is_some() {
+                self.answered_at.insert(member, cx.now);
+            }
+            return;
         }
-        if !self.check.answered.contains(&member) {
-            self.check.answered.push(member);
+        if !self.quorum_check.answered.contains(&member) {
+            self.quorum_check.answered.push(member);
         }
-        if self.check.answered.len() >= cx.others_needed() {
-            self.check.majority_answered();
+        if self.quorum_check.answered.len() >= cx.others_needed() {
+            self.quorum_check.reset_majority_wait();
         }
     }
 
     pub(in crate::engine) fn quorum_check_at(&self, cx: &Context, proposer: &Proposer) -> Option<Instant> {
-        waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
+        waits_as_primary(cx, proposer).then(|| self.quorum_check.checked_at + RESEND_INTERVAL)
     }
 
     /// Makes the primary step down if no majority replies, or if a log write hangs, for longer than a
@@ -94,34 +117,22 @@ impl Leadership {
         if self.quorum_check_at(cx, proposer).is_none_or(|at| cx.now < at) {
             return Tenure::Continues;
         }
-        let passed = cx.now.since(self.check.checked_at).min(2 * RESEND_INTERVAL);
-        let hangs_at = cx.log.first_pending().map(|(seq, _)| seq);
-        let check = &mut self.check;
-        check.checked_at = cx.now;
-        let same = hangs_at.is_some() && hangs_at == check.hangs_at;
-        check.hanging = if same { check.hanging + passed } else { Duration::ZERO };
-        check.hangs_at = hangs_at;
-        if proposer.has_votes_in_flight() {
-            check.unanswered += passed;
+        self.quorum_check.add_waiting_time(cx, proposer);
+
+        let QuorumCheck { majority_wait, log_wait, .. } = self.quorum_check;
+        let timeout = cx.majority_timeout();
+        if majority_wait >= timeout {
+            out.report(Report::MajorityLost(majority_wait));
+        } else if log_wait >= timeout {
+            out.report(Report::LogHangs(log_wait));
         } else {
-            check.majority_answered();
+            if !majority_wait.is_zero() {
+                self.query_silent_peers(cx, out);
+            }
+            return Tenure::Continues;
         }
-        let unanswered = check.unanswered;
-        let hanging = check.hanging;
-        let limit = cx.majority_timeout();
-        if unanswered >= limit || hanging >= limit {
-            out.report(if unanswered >= limit {
-                Report::MajorityLost(unanswered)
-            } else {
-                Report::LogHangs(hanging)
-            });
-            self.yield_to_others(cx);
-            return Tenure::StepsDown;
-        }
-        if !unanswered.is_zero() {
-            self.query_silent_peers(cx, out);
-        }
-        Tenure::Continues
+        self.yield_to_others(cx);
+        Tenure::StepsDown
     }
 
     /// Sends a status query to the voters that have not replied. Even a busy member, or one with a slow disk,
@@ -129,7 +140,7 @@ impl Leadership {
     /// may be hung.
     fn query_silent_peers(&self, cx: &Context, out: &mut Emitter) {
         let query = Named::StatusQuery(cx.own_header(cx.accepted.ballot()));
-        let silent = cx.voters().filter(|member| !self.check.answered.contains(member));
+        let silent = cx.voters().filter(|member| !self.quorum_check.answered.contains(member));
         for to in silent.map(Destination::Peer) {
             out.send_after(to, query.clone(), None);
         }

@@ -70,24 +70,27 @@ impl Leadership {
         let current = self.timer.0;
         let now = cx.now;
         let owns_ballot = || cx.promised.member == cx.settings.member;
+        // Postponing leaves a timer that is not set as it is.
         let postponed = |wait: Duration| current.map(|at| at.max(now + wait));
         self.timer.0 = match reason {
             Reason::NextVote { received_at } if owns_ballot() => {
                 Some(received_at + cx.settings.heartbeat_interval)
             }
-            Reason::NextVote { received_at } => Some(received_at + subscription.silence(cx)),
+            Reason::NextVote { received_at } => Some(received_at + subscription.election_timeout(cx)),
             Reason::HigherPromise if owns_ballot() => postponed(cx.settings.heartbeat_interval),
             Reason::HigherPromise => postponed(cx.settings.new_leader_grace_period),
             Reason::Heartbeat | Reason::Relinquished => Some(now + cx.election_delay),
             Reason::LongMessage => postponed(cx.election_delay),
-            Reason::PrimaryClosed => Some(now + subscription.silence(cx)),
-            Reason::Following => current.or_else(|| Some(now + subscription.silence(cx))),
+            Reason::PrimaryClosed => Some(now + subscription.election_timeout(cx)),
+            Reason::Following => current.or_else(|| Some(now + subscription.election_timeout(cx))),
             Reason::StatusRound { age } => {
-                current.or_else(|| Some(now - age.min(now.since(Instant(0))) + subscription.silence(cx)))
+                let last_vote_at = now - age;
+                current.or_else(|| Some(last_vote_at + subscription.election_timeout(cx)))
             }
             Reason::Founded => {
-                let turns = cx.voters().filter(|member| *member > cx.settings.member);
-                let wait: Duration = turns.map(|_| FOUNDERS_TURN.min(cx.election_delay / 2)).sum();
+                let earlier_founders = cx.voters().filter(|member| *member > cx.settings.member);
+                let turn = FOUNDERS_TURN.min(cx.election_delay / 2);
+                let wait: Duration = earlier_founders.map(|_| turn).sum();
                 current.or(Some(now + wait))
             }
             Reason::SoleVoter => Some(now),

@@ -16,7 +16,7 @@ use crate::wire::Named;
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     /// The peers that have sent or received part of a long message since the last call of the engine.
-    moving: BTreeSet<MemberId>,
+    active_peers: BTreeSet<MemberId>,
     /// The earliest time to send the next `Busy` signal.
     signal_at: Instant,
     /// When this secondary last received a `Busy` signal, or saw a long message make progress.
@@ -31,13 +31,13 @@ impl Traffic {
 
 impl Leadership {
     pub(in crate::engine) fn note_traffic(&mut self, member: MemberId) {
-        self.traffic.moving.insert(member);
+        self.traffic.active_peers.insert(member);
     }
 
     /// Removes and returns one of the peers whose long message has made progress since the last call of the
     /// engine.
     pub(in crate::engine) fn take_traffic(&mut self) -> Option<MemberId> {
-        self.traffic.moving.pop_first()
+        self.traffic.active_peers.pop_first()
     }
 
     /// Postpones the timeouts, because a long message to or from the voter `member` has made progress.
@@ -55,8 +55,8 @@ impl Leadership {
         self.prolong_candidacy(cx);
         // While the primary or candidate is still sending long messages to slow members, the faster members
         // receive nothing. Send `Busy` so that the faster members do not start an election.
-        let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
-        if is_awaited && cx.now >= self.traffic.signal_at {
+        let leads_or_campaigns = matches!(cx.role, Role::Primary | Role::Preparing);
+        if leads_or_campaigns && !proposer.is_stalled() && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);
             out.send(cx, Destination::AllPeers, Named::Busy(cx.term_header()));
         }

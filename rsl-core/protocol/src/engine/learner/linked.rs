@@ -16,7 +16,9 @@ use crate::wire::Vote;
 
 impl Learning {
     fn drop_pending(&mut self, range: impl std::ops::RangeBounds<usize>) {
-        self.pending_len -= self.pending.drain(range).map(|vote| vote.encoded().len() as u64).sum::<u64>();
+        for vote in self.pending.drain(range) {
+            self.pending_len -= vote.encoded().len() as u64;
+        }
     }
 
     /// Handles the next vote fetched from another member. Returns the votes to accept, or the reason for
@@ -30,78 +32,93 @@ impl Learning {
         let decree = vote.decree();
         let is_newer = cx.newest().is_behind(&Newest::of(&vote));
         let is_held = window.vote_at(cx, decree).is_some_and(|own| own.position() == vote.position());
-        let is_first = self.reached.is_none() && self.last.is_none();
-        let has_reached = self.reached.replace(decree) >= Some(decree.previous());
+        let is_first_fetched = self.last_linked.is_none() && self.last_unlinked.is_none();
+        let has_fetched_previous = self.last_linked >= Some(decree.previous());
+        self.last_linked = Some(decree);
         if decree == cx.passed {
-            self.base = Some(vote.clone());
+            self.source_base = Some(vote.clone());
         }
+
         // Skip votes that are already held or committed. The exception is a newer vote for the last committed
         // decree, which is a re-proposal by a later primary.
-        if is_held || (decree <= cx.passed && !(is_newer && window.repeats_passed(&vote))) {
+        let is_reproposal = is_newer && window.repeats_passed(&vote);
+        let is_committed = decree <= cx.passed && !is_reproposal;
+        if is_held || is_committed {
             // Both logs have the same values up to this decree, so the buffered votes are not needed.
             self.drop_pending(..);
             return Ok(VecDeque::new());
         }
+
         // A vote replaces the pending votes of its own decree and of all later decrees.
-        self.drop_pending(self.pending.partition_point(|pending| pending.decree() < decree)..);
+        let first_replaced = self.pending.partition_point(|pending| pending.decree() < decree);
+        self.drop_pending(first_replaced..);
         // The vote must continue either the local log or the votes fetched before it.
         if fits_own_log(cx, window, &vote) {
             self.drop_pending(..);
-        } else if is_first && cx.settings.stores_state {
+        } else if is_first_fetched && cx.settings.stores_state {
             return Err(Learned::Unproved);
         } else {
-            self.check_follows(cx, window, &vote, has_reached)?;
+            self.check_follows(cx, window, &vote, has_fetched_previous)?;
         }
         self.pending_len += vote.encoded().len() as u64;
         self.pending.push_back(vote);
-        if !is_newer {
-            let is_full = self.pending_len > most_unpassed(cx);
-            return if is_full {
-                Err(Learned::Failed("more old votes than can be in flight"))
-            } else {
-                Ok(VecDeque::new())
-            };
+
+        if is_newer {
+            return self.take_pending(cx, window);
         }
-        // The buffered votes now lead beyond the local log, so they are all accepted.
-        self.pending_len = 0;
-        let mut taken = mem::take(&mut self.pending);
-        if let Some(first) = taken.front().filter(|first| needs_base(cx, window, first)) {
-            // The source's vote for the last committed decree is trusted if `first` links to it, or if it
-            // lies after the source's checkpoint.
-            let is_proved = |base: &Vote| {
-                base.decree() == cx.passed && (first.is_linked_to(base) || cx.passed > self.checkpoint)
-            };
-            taken.push_front(self.base.take().filter(is_proved).ok_or(Learned::Unproved)?);
+        if self.pending_len > max_uncommitted_bytes(cx) {
+            return Err(Learned::Failed("more old votes than can be in flight"));
         }
-        Ok(taken)
+        Ok(VecDeque::new())
     }
 
-    /// Checks that `vote` follows the previously fetched vote. `has_reached` is true if the transfer has
-    /// delivered the decree before `vote`.
+    /// Returns all buffered votes for acceptance, because they now lead beyond the local log.
+    fn take_pending(&mut self, cx: &Context, window: &LogWindow) -> Result<VecDeque<Vote>, Learned> {
+        self.pending_len = 0;
+        let mut votes = mem::take(&mut self.pending);
+        if let Some(first) = votes.front()
+            && needs_base(cx, window, first)
+        {
+            let Some(base) = self.source_base.take() else { return Err(Learned::Unproved) };
+            // The source's vote for the last committed decree is trusted if `first` links to it, or if it
+            // lies after the source's checkpoint.
+            let is_trusted = first.is_linked_to(&base) || cx.passed > self.checkpoint;
+            if base.decree() != cx.passed || !is_trusted {
+                return Err(Learned::Unproved);
+            }
+            votes.push_front(base);
+        }
+        Ok(votes)
+    }
+
+    /// Checks that `vote` follows the previously fetched vote. `has_fetched_previous` is true if the transfer
+    /// has delivered the decree before `vote`.
     fn check_follows(
         &mut self,
         cx: &Context,
         window: &LogWindow,
         vote: &Vote,
-        has_reached: bool,
+        has_fetched_previous: bool,
     ) -> Result<(), Learned> {
-        let before = vote.decree().previous();
+        let previous_decree = vote.decree().previous();
         let is_linked = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
             // The ballots need not match here, only the values. The decree before this vote is committed, so
             // no later ballot can change that decree's value.
-            None => self.same_value == Some(before) && vote.chosen_before() == before,
+            None => self.matching_decree == Some(previous_decree) && vote.chosen_before() == previous_decree,
         };
         if is_linked {
             return Ok(());
         }
+
         // If the source had already passed the previous decree, it did not need that decree's re-proposal.
         // Its log then lacks the vote that the link names.
-        let last = self.pending.back().or_else(|| window.vote_at(cx, before));
-        if !has_reached || !last.is_some_and(|last| last.decree() == before && vote.may_follow(last)) {
+        let last = self.pending.back().or_else(|| window.vote_at(cx, previous_decree));
+        let may_follow = last.is_some_and(|last| last.decree() == previous_decree && vote.may_follow(last));
+        if !has_fetched_previous || !may_follow {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
-        if before <= self.checkpoint {
+        if previous_decree <= self.checkpoint {
             // The source may have copied its checkpoint from another member. The source's log up to that
             // checkpoint may then hold votes that were never committed.
             return Err(Learned::Unproved);
@@ -110,12 +127,27 @@ impl Learning {
         // The fetched votes in `pending` are committed, but the local log may already hold the same values
         // under higher ballots. In that case, keep the local votes. Otherwise a crash while logging the
         // fetched votes could leave the log with lower ballots than before.
-        let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
-        let after = self.pending.iter().skip(1).chain([vote]);
-        let held = self.pending.iter().map_while(own).zip(after).enumerate();
-        let kept = held.filter(|(_, (own, after))| after.may_follow(own)).last().map_or(0, |(at, _)| at + 1);
-        self.drop_pending(..kept);
+        let held = self.count_held_locally(cx, window, vote);
+        self.drop_pending(..held);
         Ok(())
+    }
+
+    /// Counts the pending votes, from the oldest on, that the local log can stand in for. It must hold their
+    /// values, and the next fetched vote must be able to follow the last of them. `newest` is the vote that
+    /// follows all pending ones.
+    fn count_held_locally(&self, cx: &Context, window: &LogWindow, newest: &Vote) -> usize {
+        let mut count = 0;
+        for (index, pending) in self.pending.iter().enumerate() {
+            let Some(own) = window.vote_at(cx, pending.decree()) else { break };
+            if !own.same_value(pending) {
+                break;
+            }
+            let next = self.pending.get(index + 1).unwrap_or(newest);
+            if next.may_follow(own) {
+                count = index + 1;
+            }
+        }
+        count
     }
 }
 
@@ -135,11 +167,11 @@ fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
 fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
     first.decree().follows(cx.passed)
         && first.chosen_before() < cx.passed
-        && window.repeated_ballot(cx).is_some_and(|own| own > first.ballot())
+        && window.relogged_ballot(cx).is_some_and(|own| own > first.ballot())
 }
 
 /// Returns an upper bound on the bytes of uncommitted votes in a log: a full pipelining window, plus one vote
 /// at each end.
-const fn most_unpassed(cx: &Context) -> u64 {
+const fn max_uncommitted_bytes(cx: &Context) -> u64 {
     cx.settings.window.bytes + 2 * cx.settings.max_vote_len
 }

@@ -11,8 +11,8 @@ use crate::engine::acceptor::{Acceptor, MAX_BALLOT_ID};
 use crate::engine::context::Context;
 use crate::engine::window::LogWindow;
 use crate::format::Record;
-use crate::types::{Ballot, Decree, RareBranch};
-use crate::wire::{Header, Vote, VoteContent};
+use crate::types::{Ballot, Decree, Position, RareBranch};
+use crate::wire::{EncodeError, Header, Vote, VoteContent};
 
 const FORGOTTEN_ELECTION: &str = "this log holds an election that the set has never known, because an old directory took part in \
     it. This member has to start with an empty directory (see docs/RECOVERY.md#an-old-directory)";
@@ -43,8 +43,9 @@ impl Learner {
         // Check only a Prepare for an implausibly high ballot, because it may come from a faulty candidate,
         // whereas a vote comes from an elected primary. Skip the check if this replica has no ballot to
         // compare with [HARD-306].
-        let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
-        if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
+        let needs_check = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
+        let is_implausible = needs_check && !acceptor.is_plausible(cx, position.ballot);
+        if position.ballot.id > MAX_BALLOT_ID || is_implausible {
             return Err("an implausible ballot");
         }
         if !self.resolves_conflict(cx, record) {
@@ -62,16 +63,16 @@ impl Learner {
             && vote.decree() == cx.accepted.decree()
             && vote.ballot() > cx.accepted.ballot()
         {
-            learning.conflict = None;
+            learning.conflicting_proposer = None;
         }
-        learning.conflict.is_none() || matches!(record, Record::Prepare(_))
+        learning.conflicting_proposer.is_none() || matches!(record, Record::Prepare(_))
     }
 
     /// Records that the fetch has delivered the log record that commits a configuration change. The next
     /// fetched vote must follow the newest accepted vote.
     pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
         if let Some(learning) = &mut self.learning {
-            learning.last = Some(cx.accepted.position());
+            learning.last_unlinked = Some(cx.accepted.position());
         }
     }
 
@@ -104,63 +105,32 @@ impl Learner {
         let position = vote.position();
         let current = cx.accepted.position();
         let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
-        let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
-        let follows = match learning.last {
-            // The first fetched vote normally repeats the newest local decree. An empty log has none.
-            None if position.decree == current.decree || follows_zero => true,
-            // The source's log starts after the end of the local log, which is allowed only with a state on
-            // disk. Its first vote must then directly follow the newest local vote, as a primary's must.
-            None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
-            None => cx.settings.stores_state,
-            Some(last) => {
-                position.is_next(&last)
-                    && (position.decree == current.decree || position.decree.follows(current.decree))
-            }
-        };
-        // Detect whether the source has committed the decree after this replica's newest vote, but under a
-        // lower ballot than that vote has.
-        let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
-        if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
-            return Err(Learned::Failed(FORGOTTEN_ELECTION));
-        } else if !follows {
-            return Err(Learned::Failed("a vote that does not follow the previous one"));
-        }
-        if position.ballot == Ballot::EMPTY {
-            return Err(Learned::Failed("a vote without ballot"));
-        }
-        learning.last = Some(position);
-        learning.same_value = Some(position.decree);
+        check_unlinked(cx, learning.last_unlinked, position)?;
+        learning.last_unlinked = Some(position);
+        learning.matching_decree = Some(position.decree);
+
         if position.ballot < current.ballot {
-            let is_same = position.decree == current.decree && vote.same_value(&cx.accepted);
-            learning.same_value = is_same.then_some(position.decree);
-            return Err(Learned::Continue); // Older history than ours.
-        }
-        if position == current && !vote.same_value(&cx.accepted) {
-            learning.conflict = Some(vote.header().member);
+            // The vote belongs to an older history than the local log.
+            let matches_own = position.decree == current.decree && vote.same_value(&cx.accepted);
+            if !matches_own {
+                learning.matching_decree = None;
+            }
             return Err(Learned::Continue);
         }
-        let mut taken = VecDeque::with_capacity(2);
-        if !position.is_next(&current) {
-            // The fetched vote for the next decree has a higher ballot than the newest vote in the local log.
-            // To keep the log in order, this replica constructs a filler vote and inserts it between the two.
-            // It never acknowledges the filler vote [XFER-16].
-            RareBranch::SyntheticVote.reached();
-            let cookie = vote.cookie().clone();
-            let filler = if follows_zero {
-                // Decree 0 is empty under every ballot, so it can be logged under the ballot of
-                // `vote` [HARD-397].
-                let header = Header { decree: Decree::ZERO, payload: 0, ..*vote.header() };
-                Vote::new(header, &VoteContent { cookie, ..VoteContent::default() })
-            } else {
-                vote.repropose(Header { ballot: current.ballot, ..*vote.header() }, cookie)
-            };
-            match filler {
-                Ok(filler) => taken.push_back(filler),
-                Err(_) => return Err(Learned::Failed("a vote that cannot be copied")),
-            }
+        if position == current && !vote.same_value(&cx.accepted) {
+            learning.conflicting_proposer = Some(vote.header().member);
+            return Err(Learned::Continue);
         }
-        taken.push_back(vote);
-        Ok(taken)
+
+        let mut votes = VecDeque::with_capacity(2);
+        if !position.is_next(&current) {
+            RareBranch::SyntheticVote.reached();
+            let filler =
+                filler_before(&vote, current).map_err(|_| Learned::Failed("a vote that cannot be copied"))?;
+            votes.push_back(filler);
+        }
+        votes.push_back(vote);
+        Ok(votes)
     }
 
     /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the
@@ -169,12 +139,68 @@ impl Learner {
         let first = acceptor.cache().first_decree();
         let Some(learning) = &mut self.learning else { return Learned::Continue };
         // The cache may have dropped its oldest votes during the fetch, so a reached goal is checked again.
-        if learning.need.is_none_or(|need| need <= decree) {
-            learning.need = first;
+        if learning.goal.is_none_or(|goal| goal <= decree) {
+            learning.goal = first;
             if first.is_some_and(|first| first <= decree) {
                 return Learned::Done;
             }
         }
         Learned::Continue
+    }
+}
+
+/// Checks that the unlinked vote at `position` continues both the local log and the fetched votes, of which
+/// the last is at `previous`.
+fn check_unlinked(cx: &Context, previous: Option<Position>, position: Position) -> Result<(), Learned> {
+    const OUT_OF_ORDER: Learned = Learned::Failed("a vote that does not follow the previous one");
+    let own = cx.accepted.position();
+    let repeats_own_decree = position.decree == own.decree;
+
+    if let Some(previous) = previous {
+        if !position.is_next(&previous) {
+            return Err(OUT_OF_ORDER);
+        }
+        // Detect whether the source has committed the decree after this replica's newest vote, but under a
+        // lower ballot than that vote has.
+        if position.ballot < own.ballot && position.decree > own.decree.next() {
+            return Err(Learned::Failed(FORGOTTEN_ELECTION));
+        }
+        if !repeats_own_decree && !position.decree.follows(own.decree) {
+            return Err(OUT_OF_ORDER);
+        }
+    } else if !repeats_own_decree && !follows_empty_log(position, own) {
+        // The first fetched vote normally repeats the newest local decree. A source's log may start later
+        // only with a state on disk. Its first vote must then directly follow the newest local vote, as a
+        // primary's must.
+        if !cx.settings.stores_state {
+            return Err(OUT_OF_ORDER);
+        }
+        if !position.is_next(&own) {
+            return Err(Learned::Unproved);
+        }
+    }
+
+    if position.ballot == Ballot::EMPTY {
+        return Err(Learned::Failed("a vote without ballot"));
+    }
+    Ok(())
+}
+
+/// Whether the fetched vote is for decree 1, and the local log ends at decree 0.
+fn follows_empty_log(fetched: Position, own: Position) -> bool {
+    own.decree == Decree::ZERO && fetched.decree == Decree(1)
+}
+
+/// Constructs a filler vote, because `vote` has both a later decree and a higher ballot than the newest local
+/// vote at `own`. The filler goes between the two, to keep the log in order. It is never
+/// acknowledged [XFER-16].
+fn filler_before(vote: &Vote, own: Position) -> Result<Vote, EncodeError> {
+    let cookie = vote.cookie().clone();
+    if follows_empty_log(vote.position(), own) {
+        // Decree 0 is empty under every ballot, so it can be logged under the ballot of `vote` [HARD-397].
+        let header = Header { decree: Decree::ZERO, payload: 0, ..*vote.header() };
+        Vote::new(header, &VoteContent { cookie, ..VoteContent::default() })
+    } else {
+        vote.repropose(Header { ballot: own.ballot, ..*vote.header() }, cookie)
     }
 }

@@ -19,17 +19,23 @@ use crate::types::{Instant, MemberId};
 /// rounds can be shorter than one write to a disk, and asking the same source again may cost another timeout.
 const MIN_WAIT: Duration = Duration::from_millis(250);
 
+#[derive(Clone, Copy, Debug)]
+struct SilentSource {
+    member: MemberId,
+    avoided_until: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
-    /// The queue of silent sources, best rank first. Each has the time until which `avoids` is true for it.
-    members: Vec<(MemberId, Instant)>,
+    /// The silent sources, best rank first.
+    queue: Vec<SilentSource>,
     /// When a member was last added to the queue.
     added_at: Option<Instant>,
     /// The last source whose fetch was cancelled for an election, until it is asked again. It has not timed
     /// out, so its invitations are still accepted.
-    given_up: Option<MemberId>,
-    /// Like `given_up`, but never cleared. It shows whether the same source is cancelled twice in a row.
-    spared: Option<MemberId>,
+    cancelled: Option<MemberId>,
+    /// Like `cancelled`, but never cleared. It shows whether the same source is cancelled twice in a row.
+    last_cancelled: Option<MemberId>,
     wait: Wait,
 }
 
@@ -45,86 +51,99 @@ struct Wait {
 
 impl SilentSources {
     pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
-        self.ask(member);
+        self.remove(member);
         // Avoid the source for long enough that the other members can time out on it too, and then elect a
         // primary without it.
-        let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
-        // Extend the time to `until` for all other members that are still avoided. Otherwise this replica
-        // would alternate between two unresponsive members.
-        for (_, known) in self.members.iter_mut().filter(|(_, known)| cx.now < *known) {
-            *known = until;
+        let avoided_until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
+        // Extend the time for all other members that are still avoided. Otherwise this replica would
+        // alternate between two unresponsive members.
+        for source in &mut self.queue {
+            if cx.now < source.avoided_until {
+                source.avoided_until = avoided_until;
+            }
         }
-        self.members.push((member, until));
+        self.queue.push(SilentSource { member, avoided_until });
         self.added_at = Some(cx.now);
+
         // This replica may also fetch from a non-member that has invited it to join a configuration. Limit
         // the number of entries for such non-members.
-        let is_other = |(silent, _): &(MemberId, Instant)| !cx.peers.contains_key(silent);
-        let others = self.members.iter().filter(|known| is_other(known)).count();
-        let excess = others.saturating_sub(cx.settings.limits.non_members);
-        self.members.extract_if(.., |known| is_other(known)).take(excess).for_each(drop);
+        let is_non_member = |source: &SilentSource| !cx.peers.contains_key(&source.member);
+        let non_members = self.queue.iter().filter(|source| is_non_member(source)).count();
+        for _ in cx.settings.limits.non_members..non_members {
+            if let Some(index) = self.queue.iter().position(is_non_member) {
+                self.queue.remove(index);
+            }
+        }
     }
 
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
-        self.given_up = Some(member);
+        self.cancelled = Some(member);
         // `member` may just have had no time to reply, so it moves to the front of the queue. After a second
         // cancellation in a row, it stays at the back.
-        if self.spared.replace(member) != Some(member) {
-            self.members.rotate_right(1);
+        if self.last_cancelled != Some(member) {
+            self.queue.rotate_right(1);
         }
+        self.last_cancelled = Some(member);
     }
 
     /// Whether to ignore an invitation (Join message) from `member`, which would start another fetch from it.
     /// After a timeout, the other members get a chance to invite this replica first. That wait is short,
     /// because `member` may be the only one that invites it.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
-        let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
-        let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
-        is_recent && self.avoids(cx, member) && self.given_up != Some(member)
+        let wait_for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
+        let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < wait_for_others);
+        is_recent && self.avoids(cx, member) && self.cancelled != Some(member)
     }
 
     pub(super) fn has(&self, member: MemberId) -> bool {
-        self.members.iter().any(|(silent, _)| *silent == member)
+        self.queue.iter().any(|source| source.member == member)
     }
 
     /// Returns true if this replica avoids fetching from `member`, because a recent fetch from that member
     /// timed out or was cancelled by an election.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
-        self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
+        self.queue.iter().any(|source| source.member == member && cx.now < source.avoided_until)
     }
 
     /// Removes `member` from the queue, because a new fetch from it begins.
-    pub(super) fn ask(&mut self, member: MemberId) {
-        self.members.retain(|(silent, _)| *silent != member);
-        self.given_up.take_if(|known| *known == member);
-        self.wait_anew();
+    pub(super) fn remove(&mut self, member: MemberId) {
+        self.queue.retain(|source| source.member != member);
+        self.cancelled.take_if(|known| *known == member);
+        self.reset_wait();
     }
 
     /// Resets the wait for a better member to fetch from, after that wait has succeeded. The next round of
     /// status queries may then wait again.
-    pub(super) const fn wait_anew(&mut self) {
+    pub(super) const fn reset_wait(&mut self) {
         self.wait = Wait { last_round: None, this_round: None };
     }
 
     pub(super) fn start_round(&mut self) {
-        self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
+        if let Some(rank) = self.wait.this_round.take() {
+            self.wait.last_round = Some(rank);
+        }
     }
 
     /// Returns the `candidates` with the best rank, or `None` if the caller should wait for a better source.
-    /// `may_come` is true if more status replies may arrive.
+    /// `more_may_answer` is true if more status replies may arrive.
     pub(super) fn best(
         &mut self,
         cx: &Context,
         mut candidates: Vec<MemberStatus>,
-        may_come: bool,
+        more_may_answer: bool,
     ) -> Option<Vec<MemberStatus>> {
         let rank =
-            |answer: &MemberStatus| self.members.iter().position(|(silent, _)| *silent == answer.member);
-        let best = candidates.iter().map(rank).min().flatten();
-        candidates.retain(|answer| rank(answer) == best);
-        let is_early = best.is_some() && self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);
-        if may_come && (best > self.wait.last_round || is_early) {
-            self.wait.this_round = best;
+            |answer: &MemberStatus| self.queue.iter().position(|source| source.member == answer.member);
+        let best_rank = candidates.iter().map(rank).min().flatten();
+        candidates.retain(|answer| rank(answer) == best_rank);
+
+        // The replica waits one round for each worsening of the offer, and at least `MIN_WAIT` before it
+        // returns to a silent source.
+        let is_worse_than_last_round = best_rank > self.wait.last_round;
+        let is_too_early = best_rank.is_some() && self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);
+        if more_may_answer && (is_worse_than_last_round || is_too_early) {
+            self.wait.this_round = best_rank;
             return None;
         }
         Some(candidates)

@@ -10,6 +10,7 @@
 //! the loss. A legacy program must not vote with the directory either. So the driver marks the directory at
 //! its first start (`promise.dat`), and the replica votes only after the mark is gone.
 
+mod inquiry;
 mod newcomers;
 mod progress;
 mod rule;
@@ -19,10 +20,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::newcomers::Newcomers;
-use self::progress::Noted;
+use self::progress::ProgressWrite;
 use crate::engine::acceptor::Acceptor;
 use crate::engine::context::{Context, Role};
-use crate::engine::effect::{AppendSeq, Destination};
+use crate::engine::effect::AppendSeq;
 use crate::engine::emitter::Emitter;
 use crate::engine::input::{Direction, Origin};
 use crate::engine::recovered::Recovered;
@@ -30,7 +31,7 @@ use crate::engine::report::Report;
 use crate::engine::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
-use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie, StatusResponse};
+use crate::wire::{Doubt, Header, Prepare, PrimaryCookie, StatusResponse};
 
 pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
@@ -42,7 +43,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the only voting member of a set waits at startup for answers from the non-voting members, as a
 /// multiple of the election delay.
-const NON_VOTER_DELAYS: u32 = 5;
+const NON_VOTER_WAIT_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry that this replica has sent since it started.
 #[derive(Clone, Copy, Debug)]
@@ -58,12 +59,12 @@ struct InquiryAnswer {
     heard_at: Duration,
 }
 
-/// The values of `Loss::waited` and `Loss::asked` at the moment when an operator vouched for this replica.
-/// Members that replied before then are queried again, because their logs may have grown.
+/// The values of `Loss::waited` and `Loss::last_inquiry` at the moment when an operator vouched for this
+/// replica. Members that replied before then are queried again, because their logs may have grown.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     waited: Duration,
-    asked: u64,
+    last_inquiry: u64,
 }
 
 /// The state of a replica that may have lost promises or votes, including the information that it has
@@ -71,13 +72,13 @@ struct Vouched {
 #[derive(Debug)]
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
-    proved: Progress,
+    recorded: Progress,
     /// The first configuration that started after the data loss, as reported by a primary.
     known_from: Option<u32>,
     vouched: Option<Vouched>,
     founding: Founding,
     /// The highest configuration number that this replica has heard of. It is stored in `promise.dat`.
-    heard_of: u32,
+    highest_configuration: u32,
     /// When a replica of a later configuration last answered or invited this one, measured on the `waited`
     /// clock.
     later_heard_at: Option<Duration>,
@@ -93,14 +94,14 @@ struct Loss {
     answers: BTreeMap<MemberId, InquiryAnswer>,
     /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own
     /// ballot.
-    primary: Option<Position>,
-    /// The value that `waited` had when `primary` was set.
-    primary_at: Duration,
+    primary_vote: Option<Position>,
+    /// The value that `waited` had when `primary_vote` was set.
+    primary_answered_at: Duration,
     /// The sequence number of the last `Inquiry` message that this replica sent.
-    asked: u64,
+    last_inquiry: u64,
     /// A reply is stale if the number of its inquiry is below this value. This applies only to replies from
     /// members with a complete log.
-    valid_from: u64,
+    first_valid_inquiry: u64,
     /// The time of the last message from each replica. If the table is full, any further non-members share
     /// one entry under the empty member id, so that their messages still count.
     callers: BTreeMap<MemberId, Instant>,
@@ -109,7 +110,7 @@ struct Loss {
     prepare: Option<(Origin, Prepare)>,
     /// The append that must be durable before the replica may vote. Set once all missing data has been
     /// recovered.
-    ends_at: Option<AppendSeq>,
+    admitting_append: Option<AppendSeq>,
     /// The next time at which this replica logs why it may not vote.
     report_at: Instant,
     /// The most recently logged reason why this replica may not vote.
@@ -130,10 +131,10 @@ impl Loss {
     }
 
     /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts
-    /// from `asked`.
-    fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
+    /// from `last_inquiry`.
+    fn new(mark: Option<Position>, configuration: u32, last_inquiry: u64, now: Instant) -> Loss {
         Loss {
-            proved: Progress::default(),
+            recorded: Progress::default(),
             known_from: mark.and_then(Promise::known_from),
             vouched: None,
             founding: Founding::Open,
@@ -141,16 +142,16 @@ impl Loss {
             listened: Duration::ZERO,
             waited: Duration::ZERO,
             listened_at: None,
-            heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
+            highest_configuration: mark.and_then(Promise::lost_in).unwrap_or(0),
             later_heard_at: None,
             answers: BTreeMap::new(),
-            primary: None,
-            primary_at: Duration::ZERO,
-            asked,
-            valid_from: asked,
+            primary_vote: None,
+            primary_answered_at: Duration::ZERO,
+            last_inquiry,
+            first_valid_inquiry: last_inquiry,
             callers: BTreeMap::new(),
             prepare: None,
-            ends_at: None,
+            admitting_append: None,
             report_at: now + REPORT_AFTER,
             reported: None,
         }
@@ -168,8 +169,7 @@ pub(in crate::engine) struct Admission {
     /// that time.
     loss: Option<Loss>,
     newcomers: Newcomers,
-    /// What was last written to the progress file (which records how far the log has reached), and when.
-    noted: Noted,
+    last_progress_write: Option<ProgressWrite>,
     /// Whether this replica's most recent right to vote came from being a founder of the set.
     has_founded: bool,
     /// The replica's start time. It is set if the log looked complete at startup, and cleared once the
@@ -189,7 +189,7 @@ impl Admission {
             relearn: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
-            noted: None,
+            last_progress_write: None,
             has_founded: false,
         }
     }
@@ -202,19 +202,20 @@ impl Admission {
     /// Returns true if this replica is the sole voter and must query the non-voting members before it becomes
     /// primary. Only those members can detect that its directory is a stale copy [V7-46].
     pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
-        let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
-        (cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)) || self.trails_non_voter(cx)
+        let is_recent = |since| cx.now.since(since) < NON_VOTER_WAIT_DELAYS * cx.settings.election_delay;
+        let has_just_started = self.unconfirmed_since.is_some_and(is_recent);
+        (cx.decides_alone() && has_just_started) || self.trails_non_voter(cx)
     }
 
     /// Returns true if this replica is the sole voter and a non-voting member is ahead of it. The replica
     /// then waits without a timeout, because the missing entries may have been acknowledged to clients.
     pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
-        cx.decides_alone()
-            && self.unconfirmed_since.is_some()
-            && self
-                .ahead
-                .iter()
-                .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
+        if !cx.decides_alone() || self.unconfirmed_since.is_none() {
+            return false;
+        }
+        self.ahead
+            .iter()
+            .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
     }
 
     /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries
@@ -252,7 +253,7 @@ impl Admission {
 
     /// Records that the replica has finished querying the other members at startup, and now participates in
     /// the set.
-    pub(in crate::engine) const fn on_taking_part(&mut self) {
+    pub(in crate::engine) const fn on_participating(&mut self) {
         self.unconfirmed_since = None;
     }
 
@@ -260,22 +261,26 @@ impl Admission {
     /// `Position`.
     pub(in crate::engine) fn mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
-        Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
+        Some(match loss.known_from {
+            Some(configuration) => Promise::lost_before(configuration),
+            None => Promise::all_lost(loss.highest_configuration),
+        })
     }
 
     /// Remembers how far the log reached before the data loss, as recorded on disk in the progress file. Call
     /// this before the engine handles its first event.
     pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
-            loss.proved = progress;
+            loss.recorded = progress;
         }
     }
 
     /// The highest decree that the directory is known to have lost.
     pub(in crate::engine) fn has_held(&self) -> Decree {
-        let proved = self.loss.as_ref().map_or_else(Progress::default, |loss| loss.proved);
-        let missing = self.relearn.into_iter().chain(proved.newest).map(|position| position.decree);
-        missing.fold(proved.chosen, Decree::max)
+        let relearn = self.relearn.map_or(Decree::ZERO, |vote| vote.decree);
+        let Some(loss) = &self.loss else { return relearn };
+        let newest = loss.recorded.newest.map_or(Decree::ZERO, |vote| vote.decree);
+        relearn.max(newest).max(loss.recorded.chosen)
     }
 
     /// Suspends the right to vote, because this directory has lost data and once held the decree `held`.
@@ -288,10 +293,10 @@ impl Admission {
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
         // More data was lost than the local files showed, so it is no longer enough to catch up to the newest
         // vote in those files. If the replica was about to regain its right to vote, cancel that too.
-        loss.proved.newest = None;
-        loss.ends_at = None;
-        loss.proved.chosen = loss.proved.chosen.max(held);
-        loss.proved.configuration = loss.proved.configuration.max(number);
+        loss.recorded.newest = None;
+        loss.admitting_append = None;
+        loss.recorded.chosen = loss.recorded.chosen.max(held);
+        loss.recorded.configuration = loss.recorded.configuration.max(number);
     }
 
     pub(in crate::engine) const fn on_founding(&mut self, founding: Founding) {
@@ -318,7 +323,7 @@ impl Admission {
         if let Some(loss) = &mut self.loss
             && loss.vouched.is_none()
         {
-            loss.vouched = Some(Vouched { waited: loss.waited, asked: loss.asked });
+            loss.vouched = Some(Vouched { waited: loss.waited, last_inquiry: loss.last_inquiry });
         }
     }
 
@@ -326,97 +331,7 @@ impl Admission {
     /// gathered in the previous set no longer applies [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
-            *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
-        }
-    }
-
-    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it is
-    /// sent without waiting for pending log writes.
-    pub(in crate::engine) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
-        let Some(loss) = &mut self.loss else { return };
-        loss.asked += 1;
-        let message = Named::Inquiry(Header::anonymous(cx.version), loss.asked);
-        out.send(cx, to, message);
-    }
-
-    /// Describes this replica's possible data loss, for its reply to an `Inquiry` message. Returns `None` if
-    /// the log is complete.
-    pub(in crate::engine) fn doubt(&self, cx: &Context) -> Option<Doubt> {
-        let has_history = match &self.loss {
-            Some(loss) if loss.holds_all(cx) => return None,
-            Some(loss) => loss.has_history(cx),
-            None => self.relearn.map(|_| true)?,
-        };
-        Some(Doubt { run: cx.run, has_history })
-    }
-
-    /// Records another member's answer to an `Inquiry`, which asks for that member's newest vote and promise.
-    pub(in crate::engine) fn note_inquiry_answer(
-        &mut self,
-        cx: &Context,
-        out: &mut Emitter,
-        response: &InquiryResponse,
-    ) {
-        let InquiryResponse { number, status, doubt } = *response;
-        let header = &status.header;
-        let newest = cx.newest_in(header);
-        let promised = status.max_ballot;
-        let version = header.version;
-        // Only answers to this process count. It numbers its inquiries from `cx.run` on.
-        let first = cx.run;
-        let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
-            return;
-        };
-        let answer = InquiryAnswer { number, newest, promised, version, doubt, heard_at: loss.waited };
-        let leads = status.state == Role::Primary as u32 && promised.member == header.member;
-        loss.note_primary(
-            header.member,
-            Some(newest.position).filter(|vote| leads && vote.ballot == promised),
-        );
-        let known = loss.answers.get(&header.member).copied();
-        // If the member's log is complete, keep its first reply. The replies determine the decree that this
-        // replica must catch up to. If each reply raised that target, this replica might never catch up with
-        // a busy primary.
-        if let Some(first) = loss.answers.get_mut(&header.member)
-            && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
-            && first.doubt.or(doubt).is_none()
-            && !newest.is_behind(&first.newest)
-        {
-            first.heard_at = answer.heard_at;
-            return;
-        }
-        if doubt.is_none() && number < loss.valid_from {
-            return self.inquire(cx, out, Destination::Peer(header.member));
-        }
-        loss.answers.insert(header.member, answer);
-        let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
-        if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // The sender may have lost data too. If it was primary, it may have committed entries by counting
-            // this replica's acknowledgement, and both may have lost those entries since. Earlier replies
-            // from other members may not include those entries, so query those members again.
-            loss.valid_from = loss.asked + 1;
-            let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
-            for (member, _) in void {
-                RareBranch::AskedAgain.reached();
-                self.inquire(cx, out, Destination::Peer(member));
-            }
-        }
-    }
-
-    /// Handles a member's status query. The query shows that the member is running, so this replica asks at
-    /// once for the member's newest vote and promise (an `Inquiry`), instead of waiting for the next round of
-    /// inquiries.
-    pub(in crate::engine) fn note_query(
-        &mut self,
-        cx: &Context,
-        out: &mut Emitter,
-        from: &Origin,
-        query: &Header,
-    ) {
-        self.note_caller(cx, from, query);
-        let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
-        if is_missing && cx.role == Role::Initializing && cx.peers.contains_key(&query.member) {
-            self.inquire(cx, out, Destination::Peer(query.member));
+            *loss = Loss::new(None, cx.configuration.number, loss.last_inquiry + 1, cx.now);
         }
     }
 
@@ -425,11 +340,11 @@ impl Admission {
     pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
-            let has_place = loss.callers.len() < cx.settings.limits.non_members
+            let has_own_entry = loss.callers.len() < cx.settings.limits.non_members
                 || loss.callers.contains_key(&header.member)
                 || cx.configuration.members.contains(header.member);
-            loss.callers.insert(if has_place { header.member } else { MemberId::EMPTY }, cx.now);
-            loss.heard_of = loss.heard_of.max(header.configuration);
+            loss.callers.insert(if has_own_entry { header.member } else { MemberId::EMPTY }, cx.now);
+            loss.highest_configuration = loss.highest_configuration.max(header.configuration);
         }
     }
 
@@ -449,21 +364,24 @@ impl Admission {
     /// Discards the members' replies to earlier inquiries if the configuration has changed.
     pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
-        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
-            loss.answers.clear();
-            loss.later_heard_at = None;
-            if let Some(vouched) = &mut loss.vouched {
-                vouched.waited = Duration::ZERO;
-            }
-            loss.prepare = None;
-            loss.primary = None;
-            loss.waited = Duration::ZERO;
-            loss.configuration = number;
-            // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated
-            // time, because it has been listening since it started.
-            if number > 1 || cx.configuration.members.nodes.len() > 1 {
-                loss.listened = Duration::ZERO;
-            }
+        let Some(loss) = &mut self.loss else { return };
+        if loss.configuration == number {
+            return;
+        }
+
+        loss.configuration = number;
+        loss.answers.clear();
+        loss.later_heard_at = None;
+        loss.prepare = None;
+        loss.primary_vote = None;
+        loss.waited = Duration::ZERO;
+        if let Some(vouched) = &mut loss.vouched {
+            vouched.waited = Duration::ZERO;
+        }
+        // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated time,
+        // because it has been listening since it started.
+        if number > 1 || cx.configuration.members.nodes.len() > 1 {
+            loss.listened = Duration::ZERO;
         }
     }
 
@@ -488,22 +406,25 @@ impl Admission {
         }
         let durable = cx.durable_acceptor_state().newest;
         self.relearn.take_if(|missing| durable.covers(*missing));
-        if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
-            match self.judge_loss(cx, window, circumstances) {
-                Ok(reason) => {
-                    self.has_founded =
-                        matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
-                    if reason == RareBranch::Vouched
-                        && let Some(loss) = &self.loss
-                    {
-                        loss.report_given_up(cx, window);
-                    }
-                    return Some(reason);
+
+        let loss = self.loss.as_ref()?;
+        if loss.admitting_append.is_some() {
+            // The decision is made, and only the log has to become durable.
+            return None;
+        }
+        match self.judge_loss(cx, window, circumstances) {
+            Ok(reason) => {
+                if reason == RareBranch::Vouched {
+                    loss.report_given_up(cx, window);
                 }
-                Err(wait) => self.report_wait(cx, wait),
+                self.has_founded = matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
+                Some(reason)
+            }
+            Err(wait) => {
+                self.report_wait(cx, wait);
+                None
             }
         }
-        None
     }
 
     /// Returns the time at which [`review`](Self::review) must be called even if no event arrives.
@@ -519,17 +440,21 @@ impl Admission {
         out: &mut Emitter,
         acceptor: &Acceptor,
     ) -> Option<Prepare> {
-        let answers = self.loss.iter().flat_map(|loss| &loss.answers);
-        // Skip ballots without a member id. They come from a configuration change, and belong to no
-        // candidate.
-        let (honest, absurd): (Vec<_>, Vec<_>) = answers
-            .map(|(member, answer)| (*member, *answer))
-            .filter(|(_, answer)| answer.promised > cx.promised && !answer.promised.member.is_empty())
-            .partition(|(_, answer)| acceptor.is_plausible(cx, answer.promised));
-        for (member, _) in absurd {
-            out.report(Report::AbsurdBallot(member));
+        let mut highest: Option<&InquiryAnswer> = None;
+        for (member, answer) in &self.loss.as_ref()?.answers {
+            // Skip ballots without a member id. They come from a configuration change, and belong to no
+            // candidate.
+            if answer.promised <= cx.promised || answer.promised.member.is_empty() {
+                continue;
+            }
+            if !acceptor.is_plausible(cx, answer.promised) {
+                out.report(Report::AbsurdBallot(*member));
+            } else if highest.is_none_or(|highest| answer.promised >= highest.promised) {
+                highest = Some(answer);
+            }
         }
-        let (_, highest) = honest.into_iter().max_by_key(|(_, answer)| answer.promised)?;
+
+        let highest = highest?;
         let version = highest.version.max(cx.version);
         let header = Header { version, ..cx.own_header(highest.promised) };
         Some(Prepare { header, cookie: PrimaryCookie::new() })
@@ -538,14 +463,14 @@ impl Admission {
     /// Lets this replica vote as soon as the present end of the log is durable.
     pub(in crate::engine) const fn admit_when_durable(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
-            loss.ends_at = Some(cx.log.last());
+            loss.admitting_append = Some(cx.log.last());
         }
     }
 
     /// Lets the directory vote if the records that make up for the loss are durable. Returns the Prepare that
     /// was kept meanwhile, if any.
     pub(in crate::engine) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
-        let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| cx.log.is_durable(seq)));
+        let ended = self.loss.take_if(|loss| loss.admitting_append.is_some_and(|seq| cx.log.is_durable(seq)));
         ended?.prepare
     }
 

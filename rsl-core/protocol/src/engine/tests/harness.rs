@@ -224,7 +224,11 @@ impl TestReplica {
 
     /// Starts a transfer of votes from member 2. Returns it with its request.
     pub(super) fn start_learning(&mut self, log: LogRange) -> (FetchId, Message) {
-        self.engine.start_learning(Source { member: id(2), learn: SocketAddrV4::new(ip(2), 20001), log });
+        self.engine.start_learning(Source {
+            member: id(2),
+            learn_address: SocketAddrV4::new(ip(2), 20001),
+            log,
+        });
         let mut effects = Vec::new();
         self.engine.out.swap(&mut effects);
         let Some(Effect::Fetch { fetch, request, .. }) = effects.pop() else { panic!("it learns") };

@@ -19,10 +19,10 @@ use crate::wire::{Header, InquiryResponse, Message, Named};
 
 /// The answer of an added member whose data directory is new.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct NewcomerReply {
     run: u64,
     /// This replica's newest decree when the reply arrived.
-    newest: Decree,
+    own_decree: Decree,
     /// The term in which the reply arrived. Set only if this replica was primary and had committed a vote.
     term: Option<Term>,
 }
@@ -32,10 +32,10 @@ struct Heard {
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     /// The replies from the members that the next membership change will add.
-    heard: BTreeMap<MemberId, Heard>,
+    replies: BTreeMap<MemberId, NewcomerReply>,
     /// Maps each added member to the random id of its process. Only processes that started before the current
     /// configuration are listed.
-    known: BTreeMap<MemberId, u64>,
+    introduced: BTreeMap<MemberId, u64>,
 }
 
 impl Admission {
@@ -49,22 +49,25 @@ impl Admission {
     ) {
         if let Some(doubt) = answer.doubt {
             let term = proposer.is_established(cx).then(|| cx.term());
-            let heard = Heard { run: doubt.run, newest: cx.accepted.decree(), term };
-            self.newcomers.heard.insert(answer.status.header.member, heard);
+            let reply = NewcomerReply { run: doubt.run, own_decree: cx.accepted.decree(), term };
+            self.newcomers.replies.insert(answer.status.header.member, reply);
         }
     }
 
-    fn heard_in_this_term<'a>(&'a self, cx: &'a Context) -> impl Iterator<Item = (&'a MemberId, &'a Heard)> {
+    fn replies_of_this_term<'a>(
+        &'a self,
+        cx: &'a Context,
+    ) -> impl Iterator<Item = (&'a MemberId, &'a NewcomerReply)> {
         self.newcomers
-            .heard
+            .replies
             .iter()
-            .filter(|(_, heard)| cx.role == Role::Primary && heard.term == Some(cx.term()))
+            .filter(|(_, reply)| cx.role == Role::Primary && reply.term == Some(cx.term()))
     }
 
     /// Returns true if the primary must propose a vote, because it has proposed none since an added member
     /// replied. Committing that vote proves that the member's process started before the next configuration.
     pub(in crate::engine) fn needs_vote(&self, cx: &Context) -> bool {
-        self.heard_in_this_term(cx).any(|(_, heard)| heard.newest == cx.accepted.decree())
+        self.replies_of_this_term(cx).any(|(_, reply)| reply.own_decree == cx.accepted.decree())
     }
 
     /// Returns the messages that let added members vote in the next configuration. See
@@ -74,10 +77,15 @@ impl Admission {
             configuration: cx.configuration.number.saturating_add(1),
             ..Header::anonymous(cx.version)
         };
-        let introduction = |(member, heard): (&MemberId, &Heard)| {
-            (cx.passed > heard.newest).then(|| (*member, Named::Inquiry(header, heard.run).into()))
-        };
-        self.heard_in_this_term(cx).map(introduction).collect()
+        let mut introductions = Vec::new();
+        for (member, reply) in self.replies_of_this_term(cx) {
+            let has_committed_since = cx.passed > reply.own_decree;
+            if !has_committed_since {
+                return None;
+            }
+            introductions.push((*member, Named::Inquiry(header, reply.run).into()));
+        }
+        Some(introductions)
     }
 
     /// Records a primary's confirmation that this process started before the configuration with the number
@@ -96,14 +104,17 @@ impl Admission {
     /// the original proposer (`is_own`), because a re-proposed or fetched change may have been committed
     /// before the replies.
     pub(in crate::engine) fn introduce_newcomers(&mut self, decree: Decree, is_own: bool) {
-        let heard = mem::take(&mut self.newcomers.heard).into_iter();
-        let before = heard.filter(|(_, heard)| is_own && heard.newest < decree);
-        self.newcomers.known = before.map(|(member, heard)| (member, heard.run)).collect();
+        self.newcomers.introduced.clear();
+        for (member, reply) in mem::take(&mut self.newcomers.replies) {
+            if is_own && reply.own_decree < decree {
+                self.newcomers.introduced.insert(member, reply.run);
+            }
+        }
     }
 
     /// The run number (the random id of the member's process) to put into an invitation to `member`; 0 if
     /// unknown.
     pub(in crate::engine) fn run_of(&self, member: MemberId) -> u64 {
-        self.newcomers.known.get(&member).copied().unwrap_or(0)
+        self.newcomers.introduced.get(&member).copied().unwrap_or(0)
     }
 }

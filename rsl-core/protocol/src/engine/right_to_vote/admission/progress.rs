@@ -13,27 +13,35 @@ use crate::types::Instant;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// What was last written to the progress file, and when.
-pub(super) type Noted = Option<(Progress, Instant)>;
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProgressWrite {
+    progress: Progress,
+    written_at: Instant,
+}
 
 impl Admission {
     /// Returns the new contents of the progress file (which records how far the log has reached), if an
     /// update is due. The driver writes the file once all pending appends are durable.
     pub(in crate::engine) fn progress_to_note(&mut self, cx: &Context) -> Option<Progress> {
-        let log = cx.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
-        let is_recent = |(last, at): (Progress, Instant)| {
-            (last.log, last.configuration) == (log, cx.configuration.number) && cx.now.since(at) < INTERVAL
-        };
         // Do not overwrite the progress file while the log is incomplete, because the file shows how much is
         // missing.
-        if self.is_pending() || self.noted.is_some_and(is_recent) {
+        if self.is_pending() {
             return None;
         }
+        let log = cx.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
+        let configuration = cx.configuration.number;
+        if let Some(ProgressWrite { progress: last, written_at }) = self.last_progress_write {
+            let is_same_log = last.log == log && last.configuration == configuration;
+            if is_same_log && cx.now.since(written_at) < INTERVAL {
+                return None;
+            }
+        }
+
         // Exclude the newest log record from the stored progress. Recovery drops that record if it was only
         // partly written, and cannot always distinguish a partial write from corruption.
         let chosen = cx.passed.min(cx.accepted.decree().previous());
-        let configuration = cx.configuration.number;
         let progress = Progress { configuration, chosen, log, ..Progress::default() };
-        self.noted = Some((progress, cx.now));
+        self.last_progress_write = Some(ProgressWrite { progress, written_at: cx.now });
         Some(progress)
     }
 }

@@ -12,14 +12,14 @@
 use std::time::Duration;
 
 use super::wait::Wait;
-use super::{Admission, InquiryAnswer, Loss};
+use super::{Admission, InquiryAnswer, Loss, Vouched};
 use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
 /// How long a replica listens for other replicas before it concludes that none is trying to reach it. The
 /// members of a running set try to contact an absent member more often than this.
-const LISTENING: Duration = Duration::from_millis(500);
+const LISTENING_TIME: Duration = Duration::from_millis(500);
 /// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap
 /// between calls does not count in full, because the process may have been suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
@@ -58,13 +58,14 @@ pub(in crate::engine) struct Circumstances {
     /// True while this replica is fetching from another member.
     pub(in crate::engine) is_learning: bool,
     /// The longest time that a healthy primary may go without sending a message.
-    pub(in crate::engine) silence: Duration,
+    pub(in crate::engine) election_timeout: Duration,
 }
 
 impl Loss {
     /// Adds the time since the last call to `listened` and `waited`.
     pub(super) fn listen(&mut self, cx: &Context, is_learning: bool) {
-        let step = cx.now.since(self.listened_at.replace(cx.now).unwrap_or(cx.now));
+        let step = cx.now.since(self.listened_at.unwrap_or(cx.now));
+        self.listened_at = Some(cx.now);
         self.listened += step.min(LISTENING_STEP);
         if !is_learning {
             self.waited += step.min(cx.settings.initialize_retry_interval);
@@ -73,9 +74,9 @@ impl Loss {
 
     /// Whether a member has been silent for so long that this replica stops waiting for it. `heard_at` is the
     /// value of `waited` at the member's last answer.
-    fn is_gone(&self, cx: &Context, heard_at: Duration) -> bool {
-        self.waited.saturating_sub(heard_at)
-            >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
+    fn has_timed_out(&self, cx: &Context, heard_at: Duration) -> bool {
+        let timeout = cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval);
+        self.waited.saturating_sub(heard_at) >= timeout
     }
 
     /// Whether a member of a later configuration may be running, and has not had the time to invite this
@@ -84,22 +85,24 @@ impl Loss {
     fn awaits_invitation(&self, cx: &Context, since: Duration) -> bool {
         let has_stranger = cx.configuration.number <= 1
             && self.callers.keys().any(|member| !cx.configuration.members.contains(*member));
-        (has_stranger || self.heard_of > cx.configuration.number)
-            && !self.is_gone(cx, since + INVITATION_DELAYS * cx.settings.election_delay)
+        let later_member_may_run = has_stranger || self.highest_configuration > cx.configuration.number;
+        let invitation_due_at = since + INVITATION_DELAYS * cx.settings.election_delay;
+        later_member_may_run && !self.has_timed_out(cx, invitation_due_at)
     }
 
-    /// Records a reply from `member`. `newest` is the member's newest vote, and is set only if the member is
-    /// primary. Only the first reply of each term is kept, so that this replica has a fixed decree to catch
-    /// up to.
-    pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
-        match (self.primary, newest) {
-            (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
-            (_, Some(newest)) => {
-                self.primary = Some(newest);
-                self.primary_at = self.waited;
-            }
-            (Some(first), None) if first.ballot.member == member => self.primary = None,
-            (_, None) => {}
+    /// Records a reply from a primary whose newest vote is at `newest`. Only the first reply of each term is
+    /// kept, so that this replica has a fixed decree to catch up to.
+    pub(super) fn note_primary(&mut self, newest: Position) {
+        if self.primary_vote.is_none_or(|first| newest.ballot > first.ballot) {
+            self.primary_vote = Some(newest);
+            self.primary_answered_at = self.waited;
+        }
+    }
+
+    /// Records a reply which shows that `member` is not primary.
+    pub(super) fn note_not_primary(&mut self, member: MemberId) {
+        if self.primary_vote.is_some_and(|first| first.ballot.member == member) {
+            self.primary_vote = None;
         }
     }
 
@@ -107,23 +110,24 @@ impl Loss {
     /// of these decrees is newer than every vote and Prepare from before this replica lost data. One decree
     /// is not enough, because an earlier primary may have proposed it.
     fn is_served(&self, cx: &Context) -> bool {
-        self.primary
+        self.primary_vote
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
     /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably
     /// soon commit the two new decrees that `is_served` waits for.
     fn will_be_served(&self, cx: &Context) -> bool {
-        self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
+        self.primary_vote.is_some()
+            && !self.has_timed_out(cx, self.primary_answered_at + 3 * cx.settings.heartbeat_interval)
     }
 
     /// Logs the decrees that, as far as this replica knows, may be lost because the operator has vouched.
     pub(super) fn report_given_up(&self, cx: &Context, window: &LogWindow) {
         let held = cx.accepted.decree();
-        if self.is_short(cx) {
+        if self.log_is_short(cx) {
             tracing::warn!(
                 "this replica gives up the decrees after {held} up to {}, which its directory has held",
-                self.proved.chosen
+                self.recorded.chosen
             );
         }
         for member in cx.peers.keys() {
@@ -143,29 +147,42 @@ impl Loss {
     /// Returns when `listen` must be called next, or `None` once this replica has listened long enough for
     /// other replicas.
     pub(super) fn listens_at(&self) -> Option<Instant> {
-        let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
-        Some(self.listened_at? + left.min(LISTENING_STEP))
+        let remaining = LISTENING_TIME.saturating_sub(self.listened);
+        if remaining.is_zero() {
+            return None;
+        }
+        Some(self.listened_at? + remaining.min(LISTENING_STEP))
     }
 
-    fn members_with(&self, property: impl Fn(&InquiryAnswer) -> bool) -> Vec<MemberId> {
-        self.answers.iter().filter(|(_, answer)| property(answer)).map(|(member, _)| *member).collect()
+    /// The other voters that have answered that they may have lost data.
+    fn voters_in_doubt(&self, cx: &Context) -> Vec<MemberId> {
+        let is_in_doubt =
+            |member: &MemberId| self.answers.get(member).is_some_and(|answer| answer.doubt.is_some());
+        cx.voters().filter(is_in_doubt).collect()
+    }
+
+    /// Those of `members` that have not answered.
+    fn silent_among(&self, members: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        members.filter(|member| !self.answers.contains_key(member)).collect()
     }
 
     /// Whether the files of this directory prove that the log once held more than it holds now.
-    fn is_short(&self, cx: &Context) -> bool {
-        cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
+    fn log_is_short(&self, cx: &Context) -> bool {
+        cx.accepted.decree() < self.recorded.chosen || cx.configuration.number < self.recorded.configuration
     }
 
     /// Returns true if the local files show that this member was already active in this configuration, or
     /// that its log was once longer.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
-        self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
+        self.log_is_short(cx)
+            || self.recorded.is_damaged
+            || cx.configuration.number <= self.recorded.configuration
     }
 
     /// Whether this replica has recovered the newest vote that its damaged log once held. If so, only a
     /// promise can still be missing.
-    pub(super) fn holds_all(&self, cx: &Context) -> bool {
-        !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
+    pub(super) fn has_recovered_all_votes(&self, cx: &Context) -> bool {
+        !self.log_is_short(cx) && self.recorded.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
     /// Returns true if, as far as this replica knows, no member has accepted a vote since the initial state.
@@ -173,7 +190,7 @@ impl Loss {
     /// member whose log ends at a checkpoint can look as if it were in the initial state, but it reports
     /// explicitly that it has accepted votes.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
-        let had_one = |answer: &InquiryAnswer| {
+        let shows_history = |answer: &InquiryAnswer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
         };
         let is_at_start = match self.founding {
@@ -185,34 +202,41 @@ impl Loss {
         };
         // A sole voter that has been in use before may have served in this configuration too, and nobody else
         // would know.
-        let may_have_served = cx.decides_alone() && self.proved.configuration > 0;
-        is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
+        let may_have_served = cx.decides_alone() && self.recorded.configuration > 0;
+        let has_own_history = may_have_served || self.has_history(cx);
+        is_at_start && !has_own_history && !self.answers.values().any(shows_history)
     }
 
-    /// Returns true if enough founders have replied to start the set. They must form a majority of the voters
-    /// and a majority of all members. If a founder has promised a ballot, that ballot's candidate must have
-    /// replied with a complete log. If this replica is the only voting member, it needs replies from all
-    /// members. It commits entries alone, so any other member may hold the only surviving copy of an entry.
+    /// Returns true if enough founders have replied to start the set without the others.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // A promise implies that there was a candidate. Unless that candidate's log is complete, the
-        // candidate may have become primary and then lost its log entries.
-        let is_sound =
-            |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
-        let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
-        cx.configuration.number <= 1
-            && !cx.settings.waits_for_all_founders
-            && self.founding != Founding::ByAll
-            && cx.accepted.ballot() == Ballot::EMPTY
-            && cx.voters().filter(|member| self.answers.contains_key(member)).count() >= cx.others_needed()
-            && cx.peers.keys().filter(|member| self.answers.contains_key(member)).count()
-                >= if cx.decides_alone() { cx.peers.len() } else { cx.peers.len().div_ceil(2) }
-            && self.answers.values().all(|answer| is_harmless(answer.promised))
+        let is_new_set = cx.configuration.number <= 1 && cx.accepted.ballot() == Ballot::EMPTY;
+        let needs_all_founders = cx.settings.waits_for_all_founders || self.founding == Founding::ByAll;
+        if !is_new_set || needs_all_founders {
+            return false;
+        }
+
+        // The founders must form a majority of the voters and a majority of all members. A sole voter needs
+        // all members. It commits entries alone, so any other member may hold the only surviving copy of an
+        // entry.
+        let answered_voters = cx.voters().filter(|member| self.answers.contains_key(member)).count();
+        let answered_peers = cx.peers.keys().filter(|member| self.answers.contains_key(member)).count();
+        let needed_peers = if cx.decides_alone() { cx.peers.len() } else { cx.peers.len().div_ceil(2) };
+        if answered_voters < cx.others_needed() || answered_peers < needed_peers {
+            return false;
+        }
+
+        // A promise implies that there was a candidate. Unless that candidate has replied with a complete
+        // log, it may have become primary and then lost its log entries.
+        self.answers.values().all(|answer| {
+            let candidate = answer.promised.member;
+            candidate.is_empty() || self.answers.get(&candidate).is_some_and(|reply| reply.doubt.is_none())
+        })
     }
 
     /// Returns true if a non-member has recently sent a message. Always false after the first configuration,
     /// because messages from former members are normal then.
-    fn is_called_by_stranger(&self, cx: &Context, silence: Duration) -> bool {
-        let is_recent = |at: Instant| cx.now.since(at) < 2 * silence;
+    fn is_called_by_stranger(&self, cx: &Context, election_timeout: Duration) -> bool {
+        let is_recent = |at: Instant| cx.now.since(at) < 2 * election_timeout;
         let is_stranger = |member: MemberId| !cx.configuration.members.contains(member);
         cx.configuration.number <= 1
             && self.callers.iter().any(|(member, at)| is_recent(*at) && is_stranger(*member))
@@ -241,22 +265,24 @@ impl Admission {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Result<RareBranch, Wait> {
-        // An inactive replica may have no list of its peers, so that nobody would seem to be silent.
         let Some(loss) = self.loss.as_ref() else {
             return Err(Wait::Membership);
         };
+        // An inactive replica may have no list of its peers, so that nobody would seem to be silent.
         if !cx.is_member() || cx.role == Role::Inactive {
             return Err(Wait::Membership);
         }
         if loss.known_from.is_some_and(|first| first <= cx.configuration.number) {
             return Ok(RareBranch::AdmittedAsKnown);
         }
-        if loss.is_served(cx) && !loss.is_short(cx) {
+        if loss.is_served(cx) && !loss.log_is_short(cx) {
             return Ok(RareBranch::AdmittedAsServed);
         }
-        let judged = loss.judge_answers(cx, window, circumstances);
-        judged
-            .map_err(|wait| if loss.will_be_served(cx) && !loss.is_short(cx) { Wait::Learning } else { wait })
+        match loss.judge_answers(cx, window, circumstances) {
+            // The operator need not act if a primary is about to end the wait.
+            Err(_) if loss.will_be_served(cx) && !loss.log_is_short(cx) => Err(Wait::Learning),
+            verdict => verdict,
+        }
     }
 }
 
@@ -269,48 +295,37 @@ impl Loss {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Result<RareBranch, Wait> {
-        let is_silent = |member: &MemberId| !self.answers.contains_key(member);
-        let silent: Vec<MemberId> = cx.voters().filter(is_silent).collect();
-        let has_all = silent.is_empty() && !self.answers.is_empty();
-        // Step 1: Catch up with every member that is ahead. A vanished member is left out if it has no vote,
-        // or if an operator has vouched.
-        let counts = |(member, answer): &(&MemberId, &InquiryAnswer)| {
-            (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
-        };
-        if self.answers.iter().filter(counts).any(|(_, answer)| window.is_ahead(cx, &answer.newest)) {
-            return Err(if has_all || self.vouched.is_some() {
-                Wait::Learning
-            } else {
-                Wait::Answers { silent }
-            });
+        let silent = self.silent_among(cx.voters());
+
+        // Step 1: Catch up with every member that is ahead.
+        if self.trails_a_member(cx, window) {
+            let all_have_answered = silent.is_empty() && !self.answers.is_empty();
+            let needs_no_more_answers = all_have_answered || self.vouched.is_some();
+            return Err(if needs_no_more_answers { Wait::Learning } else { Wait::Answers { silent } });
         }
-        let has_listened = self.listened >= LISTENING;
+
         // Step 2: An operator's vouch is enough, once the others have had the time to answer or to invite.
         if let Some(vouched) = self.vouched {
-            let is_fresh =
-                |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.asked);
-            let has_asked = cx.peers.keys().all(is_fresh) || self.is_gone(cx, vouched.waited);
-            let is_behind = self
-                .later_heard_at
-                .map_or_else(|| self.awaits_invitation(cx, vouched.waited), |at| !self.is_gone(cx, at));
-            let is_done = has_asked && has_listened && !is_behind && !circumstances.is_learning;
-            return is_done.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
+            let is_done = self.has_waited_since(cx, vouched) && !circumstances.is_learning;
+            return if is_done { Ok(RareBranch::Vouched) } else { Err(Wait::Learning) };
         }
+
         // Step 3: The answers are enough if all voters have answered, and those that may have lost data are
         // no majority. The log must also be as long as it once was.
-        if self.is_short(cx) {
-            return Err(Wait::History { decree: self.proved.chosen });
+        if self.log_is_short(cx) {
+            return Err(Wait::History { decree: self.recorded.chosen });
         }
         if cx.accepted.reconfiguration().is_some() {
             // The change may be chosen, and the answers say nothing about the next configuration.
             return Err(Wait::Change);
         }
-        let mut lost = self.members_with(|answer| answer.doubt.is_some());
-        lost.retain(|member| cx.is_voter(*member));
-        let is_whole = self.holds_all(cx);
-        if silent.is_empty() && lost.len() + usize::from(cx.votes && !is_whole) < cx.quorum() {
-            return Ok(if is_whole { RareBranch::RelearnedAll } else { RareBranch::Returned });
+        let lost = self.voters_in_doubt(cx);
+        let has_all_votes = self.has_recovered_all_votes(cx);
+        let counts_as_lost = cx.is_voting && !has_all_votes;
+        if silent.is_empty() && lost.len() + usize::from(counts_as_lost) < cx.quorum() {
+            return Ok(if has_all_votes { RareBranch::RelearnedAll } else { RareBranch::Returned });
         }
+
         // Step 4: Otherwise the set or the configuration must be new: nobody has a history.
         if self.founding == Founding::ListsDiffer {
             return Err(Wait::OtherMembers);
@@ -322,20 +337,58 @@ impl Loss {
                 Wait::Answers { silent }
             });
         }
-        if self.heard_of > cx.configuration.number || self.is_called_by_stranger(cx, circumstances.silence) {
+        self.judge_founding(cx, circumstances)
+    }
+
+    /// Whether a member has answered with a log that is ahead. A member that has since timed out does not
+    /// count if it has no vote, or if an operator has vouched.
+    fn trails_a_member(&self, cx: &Context, window: &LogWindow) -> bool {
+        self.answers.iter().any(|(member, answer)| {
+            let is_dispensable = self.vouched.is_some() || !cx.is_voter(*member);
+            let is_given_up = is_dispensable && self.has_timed_out(cx, answer.heard_at);
+            !is_given_up && window.is_ahead(cx, &answer.newest)
+        })
+    }
+
+    /// Whether, since the operator has vouched, the other members have had the time to answer or to invite
+    /// this replica.
+    fn has_waited_since(&self, cx: &Context, vouched: Vouched) -> bool {
+        let has_answered_again =
+            |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.last_inquiry);
+        let has_asked_all = cx.peers.keys().all(has_answered_again) || self.has_timed_out(cx, vouched.waited);
+        let may_be_invited = match self.later_heard_at {
+            Some(heard_at) => !self.has_timed_out(cx, heard_at),
+            None => self.awaits_invitation(cx, vouched.waited),
+        };
+        has_asked_all && self.has_listened() && !may_be_invited
+    }
+
+    fn has_listened(&self) -> bool {
+        self.listened >= LISTENING_TIME
+    }
+
+    /// Decides whether this replica may begin a new set or configuration, in which no known member has a
+    /// history.
+    fn judge_founding(&self, cx: &Context, circumstances: Circumstances) -> Result<RareBranch, Wait> {
+        let knows_later_configuration = self.highest_configuration > cx.configuration.number;
+        if knows_later_configuration || self.is_called_by_stranger(cx, circumstances.election_timeout) {
             return Err(Wait::OtherSet);
         }
+        if !self.has_listened() {
+            return Err(Wait::Learning);
+        }
+
         // A non-voting member may be the only one that still has the set's history, so include non-voting
         // members among those whose reply is missing.
-        let silent: Vec<MemberId> = cx.peers.keys().copied().filter(is_silent).collect();
-        match (silent.is_empty(), has_listened) {
-            (true, true) => Ok(RareBranch::BeganWithAll),
-            (false, true) if !circumstances.has_cached_votes && self.founders_suffice(cx) => {
-                Ok(RareBranch::BeganWithMajority)
-            }
-            (false, true) if cx.configuration.number > 1 => Err(Wait::Answers { silent }),
-            (false, true) => Err(Wait::Founders { silent }),
-            (_, false) => Err(Wait::Learning),
+        let silent = self.silent_among(cx.peers.keys().copied());
+        if silent.is_empty() {
+            Ok(RareBranch::BeganWithAll)
+        } else if !circumstances.has_cached_votes && self.founders_suffice(cx) {
+            Ok(RareBranch::BeganWithMajority)
+        } else if cx.configuration.number > 1 {
+            Err(Wait::Answers { silent })
+        } else {
+            Err(Wait::Founders { silent })
         }
     }
 }

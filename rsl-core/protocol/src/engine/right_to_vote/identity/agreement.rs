@@ -26,9 +26,9 @@ use super::{Step, View};
 use crate::engine::Prng;
 use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal};
 
-/// The pause after the first status query to the members. It doubles up to `LONGEST_PAUSE`.
+/// The pause after the first status query to the members. It doubles up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// How long the member that proposes the set's identity waits for members that do not answer, if the set has
 /// legacy members.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,7 +60,7 @@ struct Round {
     /// When this attempt to agree on the set's identity started.
     since: Instant,
     /// Whether this replica has accepted its own proposal for the set's identity.
-    proposed: bool,
+    has_proposed: bool,
     /// The reply of each member that has promised `ballot`. A reply holds the proposed set identity that the
     /// member has accepted, and is `None` for a legacy member.
     answers: BTreeMap<MemberId, Option<SetClaim>>,
@@ -90,7 +90,7 @@ pub(super) struct Agreement {
     pause: Duration,
     /// True if this replica has accepted a proposed set identity or adopted the agreed one, and has yet to
     /// tell the member that proposed it.
-    has_news: bool,
+    must_tell_proposer: bool,
 }
 
 impl Agreement {
@@ -106,7 +106,7 @@ impl Agreement {
             round: None,
             ask_at: Instant::default(),
             pause: FIRST_PAUSE,
-            has_news: false,
+            must_tell_proposer: false,
         }
     }
 
@@ -122,14 +122,12 @@ impl Agreement {
             "a settled identity never changes"
         );
         self.claim = claim;
-        self.has_news = self.round.is_none()
-            && (claim.settled.is_some() || claim.proposal.is_some_and(|own| own.accepted));
+        let has_accepted = claim.settled.is_some() || claim.proposal.is_some_and(|own| own.accepted);
+        self.must_tell_proposer = has_accepted && self.round.is_none();
         self.count_adopters();
         if let Some(round) = &mut self.round {
-            let own =
-                claim.proposal.is_some_and(|proposal| proposal.accepted && proposal.ballot == round.ballot);
-            if own && !round.proposed {
-                round.proposed = true;
+            if has_accepted_in(&claim, round.ballot) && !round.has_proposed {
+                round.has_proposed = true;
                 round.since = now;
                 round.answers.clear();
             }
@@ -151,15 +149,18 @@ impl Agreement {
 
     /// Whether `others` and this replica together form a majority of the voters.
     fn is_majority<'a>(&self, others: impl Iterator<Item = &'a MemberId>) -> bool {
-        let voters = others.filter(|member| !self.non_voting.contains(member)).count();
-        2 * (voters + 1) > self.members.len() - self.non_voting.len() + 1
+        let supporters = others.filter(|member| !self.non_voting.contains(member)).count() + 1;
+        let voters = self.members.len() - self.non_voting.len() + 1;
+        2 * supporters > voters
     }
 
     fn count_adopters(&mut self) {
         let has_adopted =
             |claim: &Option<SetClaim>| claim.is_some_and(|claim| claim.settled == self.claim.settled);
         let adopters = self.members.iter().filter(|(_, claim)| has_adopted(claim)).map(|(member, _)| member);
-        self.is_widely_known |= self.claim.settled.is_some() && self.is_majority(adopters);
+        if self.claim.settled.is_some() && self.is_majority(adopters) {
+            self.is_widely_known = true;
+        }
     }
 
     /// Whether a primary has to hold its requests.
@@ -177,7 +178,11 @@ impl Agreement {
 
     /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns this
     /// replica's new view of the set's identity, if that view has to be stored.
-    pub(super) fn hear(&mut self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
+    pub(super) fn on_announcement(
+        &mut self,
+        announced: &AnnouncedClaim,
+        promised: Ballot,
+    ) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
             None if matches!(announced.kind, Kind::Invitation) => {}
@@ -189,55 +194,76 @@ impl Agreement {
             self.legacy.remove(&announced.member);
         }
         self.count_adopters();
-        // As proposer: count the announcement as a reply.
-        if let Some(round) = &mut self.round {
-            // A member that has accepted a proposal with some ballot has implicitly promised that ballot too.
-            let accepted = announced.claim.and_then(|claim| claim.proposal);
-            let accepted = accepted.is_some_and(|theirs| theirs.accepted && theirs.ballot == round.ballot);
-            let counts = match announced.kind {
-                Kind::Answer(promise) => promise >= round.ballot || announced.claim.is_none() || accepted,
-                Kind::Query | Kind::Invitation => accepted,
-            };
-            if counts {
-                round.answers.insert(announced.member, announced.claim);
-            }
+
+        self.count_as_proposer(announced);
+        self.respond_as_acceptor(announced, promised)
+    }
+
+    /// Counts the announcement as a reply to this replica's round, if it shows that the member has promised
+    /// the round's ballot.
+    fn count_as_proposer(&mut self, announced: &AnnouncedClaim) {
+        let Some(round) = &mut self.round else { return };
+        // A member that has accepted a proposal with some ballot has implicitly promised that ballot too.
+        let has_accepted = announced.claim.is_some_and(|claim| has_accepted_in(&claim, round.ballot));
+        let is_legacy = announced.claim.is_none();
+        let is_reply = match announced.kind {
+            Kind::Answer(promised) => promised >= round.ballot || is_legacy || has_accepted,
+            Kind::Query | Kind::Invitation => has_accepted,
+        };
+        if is_reply {
+            round.answers.insert(announced.member, announced.claim);
         }
-        // As acceptor: adopt a settled identity, or else accept the proposal, or else just remember it.
-        let claim = announced.claim?;
+    }
+
+    /// Adopts a settled identity, or else accepts the proposal, or else just remembers it. Returns the new
+    /// claim, if it has changed.
+    fn respond_as_acceptor(&self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
+        let theirs = announced.claim?;
         if self.claim.settled.is_some() {
             return None;
         }
-        if let Some(set) = claim.settled
-            && self.believes(announced.member, set, promised)
+        if let Some(set) = theirs.settled
+            && self.trusts(announced.member, set, promised)
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
+
         // If the sender announces no proposal, use the agreed identity that it announces. A member can adopt
         // an identity without ever seeing the proposal.
-        let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
-        let proposal = claim.proposal.or(settled)?;
-        let known = self.claim.proposal;
-        let is_proposer = proposal.accepted && proposal.ballot.member == announced.member;
-        let is_new = known.is_none_or(|known| {
-            proposal.ballot > known.ballot || proposal.ballot == known.ballot && !known.accepted
-        });
-        if matches!(announced.kind, Kind::Query) && is_proposer && is_new && proposal.ballot == promised {
+        let proposal = match theirs.proposal {
+            Some(proposal) => proposal,
+            None => SetProposal { ballot: Ballot::EMPTY, set: theirs.settled?, accepted: false },
+        };
+        let is_from_proposer = proposal.accepted && proposal.ballot.member == announced.member;
+        let asks_to_accept = is_from_proposer && announced.kind == Kind::Query;
+        let is_new = match self.claim.proposal {
+            Some(known) if known.accepted => proposal.ballot > known.ballot,
+            Some(known) => proposal.ballot >= known.ballot,
+            None => true,
+        };
+        if asks_to_accept && is_new && proposal.ballot == promised {
             return Some(SetClaim { proposal: Some(proposal), ..self.claim });
         }
-        let heard_of = SetProposal { accepted: false, ..proposal };
-        known.is_none().then_some(SetClaim { proposal: Some(heard_of), ..self.claim })
+
+        if self.claim.proposal.is_some() {
+            return None;
+        }
+        Some(SetClaim { proposal: Some(SetProposal { accepted: false, ..proposal }), ..self.claim })
     }
 
     /// Returns true if this replica can trust the identity `set`, which `member` reports as agreed by its
     /// set. A single report is not enough by itself, because `member` could belong to another set.
-    fn believes(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
-        let accepted = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
-        let claims = self.members.values().flatten();
-        let agreeing = claims.filter(|claim| claim.settled == Some(set)).count();
-        self.is_member(member) && (accepted || member == promised.member || 2 * agreeing > self.members.len())
+    fn trusts(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
+        if !self.is_member(member) {
+            return false;
+        }
+        let has_accepted_it = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
+        let is_from_primary = member == promised.member;
+        let adopters = self.members.values().flatten().filter(|claim| claim.settled == Some(set)).count();
+        has_accepted_it || is_from_primary || 2 * adopters > self.members.len()
     }
 
-    /// When [`turn`](Self::turn) has to be called next.
+    /// When [`next_step`](Self::turn) has to be called next.
     pub(super) fn deadline(&self, view: View) -> Option<Instant> {
         (self.proposes(view) && self.wants_answers()).then_some(self.ask_at)
     }
@@ -257,18 +283,19 @@ impl Agreement {
     }
 
     /// Returns the next step towards agreeing on the set's identity, or `None` if no step is due.
-    pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
+    pub(super) fn next_step(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
             // If this replica has just accepted or adopted a set identity, send a status query that tells the
             // proposing member so. That is faster than waiting for that member's next query.
-            return std::mem::take(&mut self.has_news).then_some(Step::Ask);
+            let must_tell = std::mem::take(&mut self.must_tell_proposer);
+            return if must_tell { Some(Step::Ask) } else { None };
         }
         if self.claim.settled.is_none() {
             if self.round.as_ref().is_none_or(|round| round.ballot != view.promised) {
                 let ballot = view.promised;
                 let answers = BTreeMap::new();
-                self.round = Some(Round { ballot, since: now, proposed: false, answers });
+                self.round = Some(Round { ballot, since: now, has_proposed: false, answers });
                 self.ask_at = now;
                 self.pause = FIRST_PAUSE;
             }
@@ -285,7 +312,7 @@ impl Agreement {
             return None;
         }
         self.ask_at = now + self.pause;
-        self.pause = if self.is_awaited() { FIRST_PAUSE } else { (2 * self.pause).min(LONGEST_PAUSE) };
+        self.pause = if self.is_awaited() { FIRST_PAUSE } else { (2 * self.pause).min(MAX_PAUSE) };
         Some(Step::Ask)
     }
 
@@ -294,41 +321,48 @@ impl Agreement {
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
         // Before the proposal (step 1), any reply counts. After it (step 3), only an acceptance does.
-        let proposed = if round.proposed { self.claim.proposal } else { None };
-        let agrees = |claim: &SetClaim| match proposed {
-            None => true,
-            Some(own) => {
-                claim.settled == Some(own.set)
-                    || claim.proposal.is_some_and(|theirs| {
-                        theirs.accepted && theirs.ballot == own.ballot && theirs.set == own.set
-                    })
+        let own_proposal = if round.has_proposed { self.claim.proposal } else { None };
+        let mut legacy_members = 0;
+        let mut supporters = Vec::new();
+        for (member, answer) in &round.answers {
+            match answer {
+                None => legacy_members += 1,
+                Some(claim) if own_proposal.is_none_or(|own| supports(claim, own)) => supporters.push(member),
+                Some(_) => {}
             }
-        };
-        let legacy = round.answers.values().filter(|answer| answer.is_none()).count();
-        let agreeing = || round.answers.iter().filter(|(_, claim)| claim.as_ref().is_some_and(agrees));
-        let all = legacy + agreeing().count() == self.members.len()
-            || now.since(round.since) >= SILENT_MEMBER_TIMEOUT;
+        }
+
         // A majority is always needed. While no request is held back, wait for the other members too.
-        if !(all || self.is_awaited()) || !self.is_majority(agreeing().map(|(member, _)| member)) {
+        let all_have_replied = legacy_members + supporters.len() == self.members.len();
+        let has_timed_out = now.since(round.since) >= SILENT_MEMBER_TIMEOUT;
+        let stops_waiting = all_have_replied || has_timed_out || self.is_awaited();
+        if !stops_waiting || !self.is_majority(supporters.into_iter()) {
             return None;
         }
-        if let Some(own) = proposed {
+
+        // Step 4: a majority has accepted the proposal.
+        if let Some(own) = own_proposal {
             return Some(SetClaim { settled: Some(own.set), proposal: Some(own) });
         }
+
         // Step 2: choose the identity to propose, unless a member has settled on one already.
         let claims = || round.answers.values().flatten();
         if let Some(set) = claims().find_map(|claim| claim.settled) {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
-        let known = claims().chain([&self.claim]).filter_map(|claim| claim.proposal);
-        let highest = known.max_by_key(|proposal| proposal.ballot).map(|proposal| proposal.set);
         let ballot = round.ballot;
-        let named = || self.members.values().flatten().find_map(|claim| claim.settled);
-        let set = highest.or_else(named).unwrap_or_else(|| self.draw());
+        let proposals = claims().chain([&self.claim]).filter_map(|claim| claim.proposal);
+        let set = if let Some(highest) = proposals.max_by_key(|proposal| proposal.ballot) {
+            highest.set
+        } else if let Some(reported) = self.members.values().flatten().find_map(|claim| claim.settled) {
+            reported
+        } else {
+            self.random_identity()
+        };
         Some(SetClaim { settled: None, proposal: Some(SetProposal { ballot, set, accepted: true }) })
     }
 
-    fn draw(&mut self) -> SetId {
+    fn random_identity(&mut self) -> SetId {
         loop {
             let number = u128::from(self.prng.next_u64()) << 64 | u128::from(self.prng.next_u64());
             if let Some(set) = SetId::from_bytes(number.to_be_bytes()) {
@@ -336,4 +370,14 @@ impl Agreement {
             }
         }
     }
+}
+
+/// Whether `claim` shows that its member has accepted a proposal with this `ballot`.
+fn has_accepted_in(claim: &SetClaim, ballot: Ballot) -> bool {
+    claim.proposal.is_some_and(|proposal| proposal.accepted && proposal.ballot == ballot)
+}
+
+/// Whether `claim` shows that its member has accepted `proposal`, or has adopted the proposed identity.
+fn supports(claim: &SetClaim, proposal: SetProposal) -> bool {
+    claim.settled == Some(proposal.set) || claim.proposal == Some(SetProposal { accepted: true, ..proposal })
 }

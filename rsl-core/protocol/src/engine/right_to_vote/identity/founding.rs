@@ -5,24 +5,23 @@
 
 use super::SetIdentity;
 use crate::engine::Founding;
+use crate::types::MemberId;
 
 impl SetIdentity {
     /// Determines from the members' announcements whether and how a new set may be founded [V7-54].
     #[must_use]
     pub fn founding(&self) -> Founding {
-        let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
         // Ignore members of another set. A set that is restored from a backup may be founded while members of
         // the old set are still running.
-        let stated = stated.filter(|known| self.is_known(known.member));
-        if stated.clone().any(|known| known.contradicts(self.list())) {
+        let peers = || self.announced_peers().filter(|peer| self.is_known(peer.member));
+        if peers().any(|peer| peer.contradicts(self.list())) {
             Founding::ListsDiffer
-        } else if stated.clone().any(|known| known.voted_in >= self.configuration.max(1)) {
+        } else if peers().any(|peer| peer.voted_in >= self.configuration.max(1)) {
             Founding::Over
+        } else if let Some(founder) = peers().find(|peer| peer.is_founder) {
+            Founding::From(founder.member)
         } else {
-            stated
-                .into_iter()
-                .find(|known| known.is_founder)
-                .map_or(Founding::Open, |known| Founding::From(known.member))
+            Founding::Open
         }
     }
 
@@ -30,10 +29,7 @@ impl SetIdentity {
     /// another member's.
     #[must_use]
     pub fn has_met_history(&self) -> bool {
-        self.ports
-            .keys()
-            .filter_map(|member| self.sender_filter.member(*member)?)
-            .any(|known| known.voted_in > 0 || known.has_met_history)
+        self.announced_peers().any(|peer| peer.voted_in > 0 || peer.has_met_history)
     }
 
     /// Returns two bit masks with one bit per member, in order of member id. The first marks the members that
@@ -43,18 +39,26 @@ impl SetIdentity {
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let mut heard = 0;
-        let mut stated = 0;
-        for (index, member) in self.ports.keys().enumerate() {
-            let Some(known) = self.sender_filter.member(*member) else { continue };
-            // `ports` lacks this replica, so the members after it move up by one place.
-            let place = u32::try_from(index + usize::from(self.member < *member)).ok();
-            heard |= place.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0);
-            let supplement =
-                known.filter(|known| known.list == self.list()).and_then(|known| known.supplement);
-            stated |= supplement.map_or(0, |supplement| supplement.met);
+        let mut met_by_peers = 0;
+        for &member in self.ports.keys() {
+            if self.sender_filter.has_heard_from(member) {
+                heard |= self.bit_of(member);
+            }
+            if let Some(peer) = self.sender_filter.last_caller(member)
+                && peer.list == self.list()
+                && let Some(supplement) = peer.supplement
+            {
+                met_by_peers |= supplement.met;
+            }
         }
-        // The peers' bit sets include this replica, so clear this replica's bit.
-        let own = u32::try_from(self.ports.keys().filter(|member| **member < self.member).count()).ok();
-        (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
+        // The peers' masks include this replica, so clear its bit.
+        (heard, met_by_peers & !self.bit_of(self.member))
+    }
+
+    /// The bit that stands for `member` in a mask. Members after the first 64 have none.
+    fn bit_of(&self, member: MemberId) -> u64 {
+        let all_members = self.ports.keys().chain([&self.member]);
+        let index = all_members.filter(|other| **other < member).count();
+        if index < 64 { 1 << index } else { 0 }
     }
 }

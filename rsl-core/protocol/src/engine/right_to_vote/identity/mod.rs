@@ -6,6 +6,7 @@
 //! whether to admit any other message. The driver also attaches this replica's `Announcement` to every
 //! message that can carry one, and performs each `Step`.
 
+mod adoption;
 mod agreement;
 mod founding;
 mod sender_filter;
@@ -18,11 +19,11 @@ use std::time::Duration;
 
 use agreement::{Agreement, AnnouncedClaim, Kind};
 pub use sender_filter::{Caller, IdentityAlert};
-use sender_filter::{Expected, SenderFilter};
+use sender_filter::{Expected, MemberList, SenderFilter};
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, MemberMap, SetClaim, SetId};
-use crate::wire::{Announcement, ListHash, Message, Refusal, Statement, Supplement, VotingStatus};
+use crate::wire::{Announcement, Message, Refusal, Statement, Supplement, VotingStatus};
 
 /// How long to wait before retrying a failed write of the identity file.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
@@ -81,7 +82,7 @@ pub struct SetIdentity {
     addresses: MemberMap<Ipv4Addr>,
     /// True if the directory is empty or has lost its set identity. A single member's report is then not
     /// enough to adopt an identity.
-    is_adrift: bool,
+    belongs_to_no_set: bool,
     /// True while this replica is still waiting for replies from the members in its list.
     is_asking_list: bool,
     /// A new `SetClaim` (this replica's view of the set's identity) that the driver must persist before it
@@ -106,7 +107,7 @@ impl SetIdentity {
             configuration: 0,
             ports: MemberMap::default(),
             addresses: MemberMap::default(),
-            is_adrift: false,
+            belongs_to_no_set: false,
             is_asking_list: false,
             unstored: None,
             storing: false,
@@ -163,7 +164,7 @@ impl SetIdentity {
     /// Sets whether the directory is empty or has lost its set identity. If so, the replica waits to get the
     /// identity from a [trusted source](Self::is_source).
     pub const fn set_adrift(&mut self, yes: bool) {
-        self.is_adrift = yes;
+        self.belongs_to_no_set = yes;
     }
 
     /// Sets whether this replica is still waiting for replies from its configured members. While any of those
@@ -177,124 +178,42 @@ impl SetIdentity {
     /// since. This replica must then not fetch log entries from a member that has an identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
-        self.is_adrift && self.settled().is_none()
+        self.belongs_to_no_set && self.settled().is_none()
     }
 
     /// Returns the id of a replica that has announced a set identity, together with that identity. Always
     /// `None` unless this replica's directory is empty or has lost its own identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
-        if self.is_adrift() { self.sender_filter.with_identity() } else { None }
+        if self.is_adrift() { self.sender_filter.any_identity() } else { None }
     }
 
     /// Whether the set has no identity yet. This is the case if this replica has heard from every member, and
     /// no replica has announced an identity.
     #[must_use]
     pub fn is_set_nameless(&self) -> bool {
-        self.sender_filter.with_identity().is_none()
-            && self.features().all(|(_, features)| features.is_some())
-    }
-
-    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's set identity.
-    /// The sender must list this replica as a member. In addition, the sender must be inviting this replica
-    /// or founding a new set, or a majority of the configured members must announce the same
-    /// identity [V7-45].
-    #[must_use]
-    pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
-        let Some(sender) = self.caller(from, message.header().member) else { return false };
-        let lists_me = sender.lists(self.member);
-        // Do not trust a sender whose directory is new or may have lost data. It may have just been restored,
-        // while the other members still continue the old history.
-        let is_sound = sender.settled.is_some() && sender.voting_status != Some(VotingStatus::InDoubt);
-        match message {
-            Message::StatusResponse(_)
-                if from.direction == Direction::Outbound && self.is_peer(sender.member) =>
-            {
-                is_sound && lists_me && (sender.is_founder || self.is_named_by_majority(sender.settled))
-            }
-            Message::Join(join) => {
-                let is_later = join.header.configuration > self.configuration;
-                is_sound && lists_me && is_later && self.may_invite(from, sender)
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns true if `message` is an invitation (a Join message) that must be ignored because it may come
-    /// from the wrong set. Always false once this replica knows the identity of its set.
-    #[must_use]
-    pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
-        let member = message.header().member;
-        matches!(message, Message::Join(_))
-            && self.settled().is_none()
-            && self.caller(from, member).is_some_and(|inviter| inviter.settled.is_some())
-            && !(self.is_peer(member) && self.is_at_its_address(from, member, None))
-            && !self.is_source(from, message)
-    }
-
-    /// Returns true if this replica may adopt the set identity of `inviter`, the sender of a Join message. An
-    /// invitation can come from another set that still lists this replica's id and address. So an inviter
-    /// outside this replica's member list is trusted only after the listed members have had time to reply,
-    /// and only if none of them reports that this replica belongs to a different set than the inviter.
-    fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
-        let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
-        let objects = |known: &Caller| {
-            known.settled.is_some() && known.settled != inviter.settled && known.lists(self.member)
-        };
-        let has_asked = !self.is_asking_list || listed().all(|known| known.is_some());
-        (self.is_peer(inviter.member) && self.is_at_its_address(from, inviter.member, None))
-            || (has_asked && !listed().flatten().flatten().any(objects))
-    }
-
-    /// Returns true if a majority of the other voters have reported the identity `set` from their configured
-    /// addresses. Legacy members are not counted, because they have no identity. If there are no other
-    /// voters, the non-voting members are counted instead.
-    fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
-        let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
-        let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
-        // `Some(None)` is a legacy member, and `None` is one that has not been heard yet.
-        let answers =
-            asked.map(|member| self.sender_filter.member(*member)).filter(|known| *known != Some(None));
-        let names_it = |known: &&Caller| {
-            known.settled == set
-                && self.sender_filter.has_reached(known.member, known.incarnation)
-                && !known.contradicts(self.list())
-        };
-        2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
-    }
-
-    /// Returns true if a majority of all voters have reported the identity `set` from their configured
-    /// addresses. At most one identity can have such a majority, so two members never adopt each other's
-    /// identity [V7-48].
-    #[must_use]
-    pub fn is_outvoted_by(&self, set: SetId) -> bool {
-        let voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
-        let names_it = |known: &&Caller| {
-            known.settled == Some(set)
-                && known.lists(self.member)
-                && !known.contradicts(self.list())
-                && self.sender_filter.has_reached(known.member, known.incarnation)
-        };
-        let naming = voters.clone().filter_map(|member| self.sender_filter.member(*member)?).filter(names_it);
-        2 * naming.count() > voters.count() + 1
+        self.sender_filter.any_identity().is_none() && self.features().all(|(_, features)| features.is_some())
     }
 
     /// The id of the data directory that `member` last used at its configured address. `None` unless this
     /// process has heard from `member` as a member of this set.
     #[must_use]
     pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
-        let known =
-            self.sender_filter.member(member).flatten().filter(|known| known.settled == self.settled());
         if member == self.member {
-            Some(self.announcement.directory)
-        } else {
-            known.map(|known| known.directory)
+            return Some(self.announcement.directory);
         }
+        let caller = self.sender_filter.last_caller(member)?;
+        if caller.settled == self.settled() { Some(caller.directory) } else { None }
     }
 
     /// This replica's configuration number, and the hash of its member list.
-    fn list(&self) -> Option<(u32, ListHash)> {
-        self.announcement.statement.as_ref().map(|own| (own.configuration, own.list))
+    fn list(&self) -> Option<MemberList> {
+        self.announcement.statement.as_ref().map(MemberList::of)
+    }
+
+    /// The last announcement of each other member of the configuration, for those that have sent one.
+    fn announced_peers(&self) -> impl Iterator<Item = &Caller> + Clone {
+        self.ports.keys().filter_map(|member| self.sender_filter.last_caller(*member))
     }
 
     /// Whether `member` is one of the other members of the configuration.
@@ -406,71 +325,113 @@ impl SetIdentity {
         message: &Message,
         announcement: Option<&Announcement>,
     ) -> Result<(), Refusal> {
-        let header = message.header();
-        let member = header.member;
-        let own = self.settled();
-        // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the
-        // connection identifies the sender.
-        let asker = match self.caller(from, member) {
-            Some(known) if member.is_empty() => known.list.map(|list| (known.member, list.0)),
-            _ => None,
-        };
-        let (named, number) = asker.unwrap_or((member, header.configuration));
-        let address = self.addresses.get(&named).zip(self.ports.get(&named));
-        let address = address.map(|(ip, port)| SocketAddrV4::new(*ip, *port));
+        let member = message.header().member;
+        let (sender, mut sender_configuration) = self.claimed_sender(from, message);
+        let address = self.address_of(sender);
         if Announcement::fits(message) {
-            self.sender_filter.hear(from, member, announcement, address);
+            self.sender_filter.record_announcement(from, member, announcement, address);
         }
+        if member == self.member {
+            return Ok(());
+        }
+
         // Check the address only if the sender is in this replica's configuration, because addresses can
         // change between configurations.
-        let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
-        let address = if stated.unwrap_or(number) == self.configuration { address } else { None };
-        if member != self.member {
-            self.sender_filter.check(now, from, member, Expected { set: own, list: self.list(), address })?;
+        if let Some(statement) = announcement.and_then(|announcement| announcement.statement.as_ref()) {
+            sender_configuration = statement.configuration;
         }
-        // The sender is admitted. The rest passes its announcement on to the agreement on the set's identity.
-        let is_member = || self.is_at_its_address(from, member, announcement);
-        let kind = match message {
-            Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {
-                Kind::Query
-            }
-            Message::StatusResponse(response) if header.configuration == self.configuration => {
-                Kind::Answer(response.max_ballot)
-            }
-            // Ignore an invitation from another set. Otherwise two members of that set could count as a
-            // majority here, if their ids match members of this set.
-            Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
-            Message::Join(_) => Kind::Invitation,
-            _ => return Ok(()),
-        };
-        if member != self.member {
+        let address = if sender_configuration == self.configuration { address } else { None };
+        let expected = Expected { set: self.settled(), list: self.list(), address };
+        self.sender_filter.check(now, from, member, expected)?;
+
+        if let Some(kind) = self.kind_for_agreement(from, message, announcement) {
             let claim = announcement.map(|announcement| announcement.claim);
-            // Normally, this replica trusts the set identity that the owner of its promised ballot reports.
-            // Ignore that ballot while this replica belongs to no set, because the owner may have joined
-            // another set.
-            let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
-            let promised = if is_alone { Ballot::EMPTY } else { view.promised };
-            let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
-            // Do not persist an unconfirmed identity while this replica belongs to no set, because a later
-            // primary would propose that identity.
-            let heard = heard.filter(|own| !is_alone || own.settled.is_some());
-            if !self.storing {
-                self.unstored = self.unstored.or(heard);
-            }
+            self.pass_to_agreement(view, &AnnouncedClaim { member, claim, kind });
         }
         Ok(())
+    }
+
+    /// The member id and the configuration number that the sender of `message` claims to have.
+    #[inline]
+    fn claimed_sender(&self, from: &Origin, message: &Message) -> (MemberId, u32) {
+        let header = message.header();
+        // Read index queries and `Inquiry` messages carry no member id, so the last `Announcement` on the
+        // connection identifies the sender.
+        if header.member.is_empty()
+            && let Some(caller) = self.caller(from, header.member)
+            && let Some(list) = caller.list
+        {
+            return (caller.member, list.configuration);
+        }
+        (header.member, header.configuration)
+    }
+
+    /// The address at which another member of the configuration listens for packets.
+    fn address_of(&self, member: MemberId) -> Option<SocketAddrV4> {
+        Some(SocketAddrV4::new(*self.addresses.get(&member)?, *self.ports.get(&member)?))
+    }
+
+    /// What an admitted message means for the agreement on the set's identity. `None` if it does not count.
+    fn kind_for_agreement(
+        &self,
+        from: &Origin,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) -> Option<Kind> {
+        let header = message.header();
+        let is_current = header.configuration == self.configuration;
+        match message {
+            Message::StatusQuery(_)
+                if is_current && self.is_at_its_address(from, header.member, announcement) =>
+            {
+                Some(Kind::Query)
+            }
+            Message::StatusResponse(response) if is_current => Some(Kind::Answer(response.max_ballot)),
+            // Ignore an invitation from another set. Otherwise two members of that set could count as a
+            // majority here, if their ids match members of this set.
+            Message::Join(_) if !self.is_foreign_invitation(from, message) => Some(Kind::Invitation),
+            _ => None,
+        }
+    }
+
+    /// Passes a member's claim to the agreement, and queues the resulting claim of this replica for storage.
+    fn pass_to_agreement(&mut self, view: View, announced: &AnnouncedClaim) {
+        // Normally, this replica trusts the set identity that the owner of its promised ballot reports.
+        // Ignore that ballot while this replica belongs to no set, because the owner may have joined another
+        // set.
+        let may_be_other_set =
+            self.is_adrift() && announced.claim.is_some_and(|claim| claim.settled.is_some());
+        let promised = if may_be_other_set { Ballot::EMPTY } else { view.promised };
+        let Some(new_claim) = self.agreement.on_announcement(announced, promised) else { return };
+
+        // Do not persist an unconfirmed identity while this replica belongs to no set, because a later
+        // primary would propose that identity.
+        if may_be_other_set && new_claim.settled.is_none() {
+            return;
+        }
+        if !self.storing && self.unstored.is_none() {
+            self.unstored = Some(new_claim);
+        }
     }
 
     /// Returns true if the sender runs at the configured address of `member`. The member id alone proves
     /// nothing, because a replica of another set or a replica on a copied directory may use the same id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
-        let caller = self.caller(from, member).map(|known| (known.incarnation, known.port));
-        let process = word.map(|word| (word.incarnation, word.rsl_port)).or(caller);
-        let has_its_port = process.is_none_or(|(_, port)| self.ports.get(&member) == Some(&port));
-        from.direction == Direction::Outbound
-            || (self.addresses.get(&member) == Some(from.address.ip()) && has_its_port)
-            || process.is_some_and(|(incarnation, _)| self.sender_filter.has_reached(member, incarnation))
+        if from.direction == Direction::Outbound {
+            return true;
+        }
+        let has_its_ip = self.addresses.get(&member) == Some(from.address.ip());
+        let (incarnation, port) = if let Some(announcement) = word {
+            (announcement.incarnation, announcement.rsl_port)
+        } else if let Some(caller) = self.caller(from, member) {
+            (caller.incarnation, caller.port)
+        } else {
+            // A legacy replica does not announce its port.
+            return has_its_ip;
+        };
+        let has_its_port = self.ports.get(&member) == Some(&port);
+        (has_its_ip && has_its_port) || self.sender_filter.has_reached(member, incarnation)
     }
 
     /// Whether all other members of the configuration have announced this feature.
@@ -482,8 +443,11 @@ impl SetIdentity {
     /// Returns the other members, each with the feature bits that it announced last. The value is 0 for a
     /// legacy member, and `None` if this replica has not heard from the member.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
-        let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
-        self.ports.keys().map(move |member| (*member, self.sender_filter.member(*member).map(features)))
+        self.ports.keys().map(|&member| match self.sender_filter.last_caller(member) {
+            Some(caller) => (member, Some(caller.features)),
+            None if self.sender_filter.is_legacy(member) => (member, Some(0)),
+            None => (member, None),
+        })
     }
 
     /// Whether a primary may start pipelining. All other members must be connected, and must have announced
@@ -507,14 +471,16 @@ impl SetIdentity {
     /// only from such a member.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
-        self.sender_filter.member(member).flatten().is_some_and(|known| known.settled == self.settled())
+        self.sender_filter.last_caller(member).is_some_and(|known| known.settled == self.settled())
     }
 
     /// The time by which [`step`](Self::step) must be called again, even if no message arrives.
     #[must_use]
     pub fn deadline(&self, view: View) -> Option<Instant> {
-        let due = if self.storing { None } else { self.agreement.deadline(view) };
-        due.map(|due| due.max(self.store_after))
+        if self.storing {
+            return None;
+        }
+        Some(self.agreement.deadline(view)?.max(self.store_after))
     }
 
     /// The next action for the driver. The driver calls this after every message and every call of the
@@ -523,7 +489,7 @@ impl SetIdentity {
         if self.storing || now < self.store_after {
             return None;
         }
-        let step = self.unstored.take().map(Step::Store).or_else(|| self.agreement.turn(now, view));
+        let step = self.unstored.take().map(Step::Store).or_else(|| self.agreement.next_step(now, view));
         self.storing = matches!(step, Some(Step::Store(_)));
         step
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin};
 use crate::types::{DirectoryId, Instant, MemberId, SetId};
-use crate::wire::{Announcement, ListHash, Refusal, Supplement, VotingStatus};
+use crate::wire::{Announcement, ListHash, Refusal, Statement, Supplement, VotingStatus};
 
 /// The shortest time between two alerts about the same replica.
 const ALERT_PAUSE: Duration = Duration::from_secs(60);
@@ -92,6 +92,24 @@ impl fmt::Display for IdentityAlert {
     }
 }
 
+/// A configuration number, and the hash of that configuration's member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct MemberList {
+    pub(super) configuration: u32,
+    hash: ListHash,
+}
+
+impl MemberList {
+    pub(super) const fn of(statement: &Statement) -> MemberList {
+        MemberList { configuration: statement.configuration, hash: statement.list }
+    }
+
+    /// Whether the members are known. Protocol versions 1 and 2 announce none.
+    fn is_known(self) -> bool {
+        self.hash != ListHash::default()
+    }
+}
+
 /// What a process has last stated about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -113,9 +131,8 @@ pub struct Caller {
     /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// The process's configuration number, and the hash of its member list. Earlier releases send neither
-    /// this field nor the next three.
-    pub(super) list: Option<(u32, ListHash)>,
+    /// Earlier releases send neither this field nor the next three.
+    pub(super) list: Option<MemberList>,
     pub(super) voted_in: u32,
     pub(super) is_founder: bool,
     pub(super) has_met_history: bool,
@@ -136,7 +153,7 @@ impl Caller {
             features: word.features,
             port: word.rsl_port,
             ip: word.ip,
-            list: statement.map(|stated| (stated.configuration, stated.list)),
+            list: statement.map(MemberList::of),
             voted_in: statement.map_or(0, |stated| stated.voted_in),
             has_met_history: statement.is_some_and(|stated| stated.has_met_history),
             is_founder: statement.is_some_and(|stated| stated.is_founder),
@@ -149,15 +166,15 @@ impl Caller {
 
     /// Whether `member` is in the process's list of members. Also true if the process has announced no list.
     pub(super) fn lists(&self, member: MemberId) -> bool {
-        self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
+        self.list.is_none_or(|list| !list.is_known() || list.hash.has(member))
     }
 
     /// Returns true if the process has announced the same configuration number as `own`, but a different
-    /// member list. Protocol versions 1 and 2 announce no member list.
-    pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
-        self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
-            number == own_number && list != own_list && ![list, own_list].contains(&ListHash::default())
-        })
+    /// member list.
+    pub(super) fn contradicts(&self, own: Option<MemberList>) -> bool {
+        let (Some(theirs), Some(own)) = (self.list, own) else { return false };
+        let are_comparable = theirs.configuration == own.configuration && theirs.is_known() && own.is_known();
+        are_comparable && theirs.hash != own.hash
     }
 }
 
@@ -165,7 +182,7 @@ impl Caller {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
-    pub(super) list: Option<(u32, ListHash)>,
+    pub(super) list: Option<MemberList>,
     /// The configured address of the member that the sender names, if the sender is in this replica's
     /// configuration.
     pub(super) address: Option<SocketAddrV4>,
@@ -187,7 +204,7 @@ pub(super) struct SenderFilter {
     /// connections on which no status message has arrived.
     members: BTreeMap<MemberId, Option<Caller>>,
     /// For each member, the random id of the process that answers at the member's configured address.
-    reached: BTreeMap<MemberId, u64>,
+    answering_processes: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
     /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and
@@ -200,7 +217,7 @@ impl SenderFilter {
     /// configuration.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
-        self.reached.retain(|member, _| peers.contains(member));
+        self.answering_processes.retain(|member, _| peers.contains(member));
         self.peers = peers;
     }
 
@@ -216,48 +233,49 @@ impl SenderFilter {
 
     /// Remembers the `Announcement` that came with a status message or an invitation (a Join message).
     /// `address` is the configured address of `member`, and is `None` for a non-member.
-    pub(super) fn hear(
+    pub(super) fn record_announcement(
         &mut self,
         from: &Origin,
         member: MemberId,
-        word: Option<&Announcement>,
+        announcement: Option<&Announcement>,
         address: Option<SocketAddrV4>,
     ) {
-        let known = word.map(|word| Caller::of(member, word));
+        let sender = announcement.map(|announcement| Caller::of(member, announcement));
+        let has_changed = self.connections.insert(from.connection, sender) != Some(sender);
         // A changed announcement also applies to the other connections of the same process.
-        if self.connections.insert(from.connection, known) != Some(known)
-            && let Some(news) = known
-        {
-            let others = self.connections.values_mut().flatten();
-            for other in
-                others.filter(|other| (other.member, other.incarnation) == (member, news.incarnation))
-            {
-                *other = news;
+        if has_changed && let Some(updated) = sender {
+            for other in self.connections.values_mut().flatten() {
+                if other.member == member && other.incarnation == updated.incarnation {
+                    *other = updated;
+                }
             }
         }
+
         if address.is_none() {
             return;
         }
         // This replica has dialed the member's address, so the process that answers really runs there.
         if from.direction == Direction::Outbound {
-            match known {
-                Some(known) => self.reached.insert(member, known.incarnation),
-                None => self.reached.remove(&member),
+            match sender {
+                Some(sender) => self.answering_processes.insert(member, sender.incarnation),
+                None => self.answering_processes.remove(&member),
             };
         }
-        if known.is_none_or(|known| self.is_there(from, &known, address)) {
-            self.members.insert(member, known);
+        if sender.is_none_or(|sender| self.listens_at(from, &sender, address)) {
+            self.members.insert(member, sender);
         }
     }
 
     /// Returns true if the sending process listens at the member's configured address. Port mapping can make
     /// a process announce a different port, so this also returns true if the process has replied at the
     /// configured address.
-    fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
-        let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
-        from.direction == Direction::Outbound
-            || address.is_none_or(|address| address.port() == known.port && has_ip(address.ip()))
-            || self.has_reached(known.member, known.incarnation)
+    fn listens_at(&self, from: &Origin, sender: &Caller, address: Option<SocketAddrV4>) -> bool {
+        let Some(address) = address else { return true };
+        if from.direction == Direction::Outbound || self.has_reached(sender.member, sender.incarnation) {
+            return true;
+        }
+        let has_its_ip = [Ipv4Addr::UNSPECIFIED, sender.ip, *from.address.ip()].contains(address.ip());
+        has_its_ip && address.port() == sender.port
     }
 
     /// The process that sent a message as `member`. `None` if it has announced nothing.
@@ -267,7 +285,7 @@ impl SenderFilter {
 
     /// The id of a replica that has announced a set identity, and that identity. Members are preferred to
     /// other replicas.
-    pub(super) fn with_identity(&self) -> Option<(MemberId, SetId)> {
+    pub(super) fn any_identity(&self) -> Option<(MemberId, SetId)> {
         let mut callers = self.members.values().chain(self.connections.values()).flatten();
         callers.find_map(Caller::identity).or(self.former_caller)
     }
@@ -279,15 +297,25 @@ impl SenderFilter {
 
     /// Whether the last known process of `member` has announced itself on a connection that is still open.
     pub(super) fn is_connected(&self, member: MemberId) -> bool {
-        let Some(known) = self.member(member).flatten() else { return false };
+        let Some(known) = self.last_caller(member) else { return false };
         let mut callers = self.connections.values().flatten();
         callers.any(|caller| caller.member == member && caller.incarnation == known.incarnation)
     }
 
-    /// The last process that sent messages as `member`. `None` if there was no such process, and `Some(None)`
-    /// if it sent no announcement.
-    pub(super) fn member(&self, member: MemberId) -> Option<Option<&Caller>> {
-        self.members.get(&member).map(Option::as_ref)
+    /// Whether any process has sent a status message as `member`, with or without an announcement.
+    pub(super) fn has_heard_from(&self, member: MemberId) -> bool {
+        self.members.contains_key(&member)
+    }
+
+    /// Whether the last process that sent messages as `member` has sent no announcement.
+    pub(super) fn is_legacy(&self, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(Option::is_none)
+    }
+
+    /// The last process that sent messages as `member`. `None` if there was none, or if it is a legacy
+    /// replica.
+    pub(super) fn last_caller(&self, member: MemberId) -> Option<&Caller> {
+        self.members.get(&member)?.as_ref()
     }
 
     /// Checks whether a message from `member` may be passed to the engine. If not, returns the reason as an
@@ -299,21 +327,20 @@ impl SenderFilter {
         member: MemberId,
         expected: Expected,
     ) -> Result<(), Refusal> {
-        let Some(known) = self.caller(from, member) else { return Ok(()) };
-        let address = from.address;
-        let listens = SocketAddrV4::new(*from.address.ip(), known.port);
-        let (refusal, alert) = match (expected.set.zip(known.settled), expected.address) {
-            (Some((own, theirs)), _) if own != theirs => {
-                (Refusal::OtherSet, IdentityAlert::OtherSet { member, address, theirs, own })
-            }
-            (_, Some(configured)) if !self.is_there(from, known, expected.address) => (
-                Refusal::Elsewhere,
-                IdentityAlert::Elsewhere { member, listens, configured: configured.port() },
-            ),
-            _ if known.contradicts(expected.list) => {
-                (Refusal::OtherMembers, IdentityAlert::OtherMembers { member, listens })
-            }
-            _ => return Ok(()),
+        let Some(sender) = self.caller(from, member) else { return Ok(()) };
+        let listens = SocketAddrV4::new(*from.address.ip(), sender.port);
+        let (refusal, alert) = if let (Some(own), Some(theirs)) = (expected.set, sender.settled)
+            && own != theirs
+        {
+            (Refusal::OtherSet, IdentityAlert::OtherSet { member, address: from.address, theirs, own })
+        } else if let Some(configured) = expected.address
+            && !self.listens_at(from, sender, expected.address)
+        {
+            (Refusal::Elsewhere, IdentityAlert::Elsewhere { member, listens, configured: configured.port() })
+        } else if sender.contradicts(expected.list) {
+            (Refusal::OtherMembers, IdentityAlert::OtherMembers { member, listens })
+        } else {
+            return Ok(());
         };
         self.alert(now, member, alert);
         Err(refusal)
@@ -321,12 +348,12 @@ impl SenderFilter {
 
     /// Whether the process with the random id `incarnation` answers at the configured address of `member`.
     pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
-        self.reached.get(&member) == Some(&incarnation)
+        self.answering_processes.get(&member) == Some(&incarnation)
     }
 
     /// Returns true unless there is evidence that `member` belongs to another set.
     pub(super) fn is_known(&self, member: MemberId, own: Option<SetId>) -> bool {
-        let settled = self.members.get(&member).copied().flatten().and_then(|known| known.settled);
+        let settled = self.last_caller(member).and_then(|known| known.settled);
         own.is_none() || settled.is_none() || settled == own
     }
 
@@ -338,8 +365,8 @@ impl SenderFilter {
             IdentityAlert::OtherMembers { .. } => 3,
         };
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
-        let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
-        let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
+        let non_members = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
+        let has_room = self.peers.contains(&member) || non_members.count() < self.limits.non_members;
         // Raise no alert for an anonymous query, because it has no member id. The sender's other messages
         // will raise the alert.
         if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {

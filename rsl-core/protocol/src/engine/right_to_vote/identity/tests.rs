@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::engine::{Founding, Prng};
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
-use crate::wire::{Header, Join, LogRange, Statement, StatusResponse};
+use crate::wire::{Header, Join, ListHash, LogRange, Statement, StatusResponse};
 
 fn id(number: usize) -> MemberId {
     MemberId::from_number(number as u64)
