@@ -77,10 +77,10 @@ impl BodyLayout {
     /// The size of a file with `data` bytes of application data [STOR-44].
     #[must_use]
     pub const fn file_size(&self, data: u64) -> u64 {
-        let Some(full) = self.block_data() else { return self.start.saturating_add(data) };
-        let blocks = data / full;
-        let rest = data % full;
-        let last = if rest > 0 { rest + BLOCK_CHECKSUM } else { 0 };
+        let Some(data_per_block) = self.block_data() else { return self.start.saturating_add(data) };
+        let blocks = data / data_per_block;
+        let remainder = data % data_per_block;
+        let last = if remainder > 0 { remainder + BLOCK_CHECKSUM } else { 0 };
         self.start.saturating_add(blocks.saturating_mul(self.block)).saturating_add(last)
     }
 
@@ -90,13 +90,13 @@ impl BodyLayout {
     /// If a file of that size cannot contain this body.
     pub const fn data_len(&self, size: u64) -> Result<u64, BodyError> {
         let Some(body) = size.checked_sub(self.start) else { return Err(BodyError::NoBody(size)) };
-        let Some(full) = self.block_data() else { return Ok(body) };
+        let Some(data_per_block) = self.block_data() else { return Ok(body) };
         let blocks = body / self.block;
-        let rest = body % self.block;
-        match rest {
-            0 => Ok(blocks * full),
-            1..=BLOCK_CHECKSUM => Err(BodyError::ShortBlock(rest)),
-            _ => Ok(blocks * full + rest - BLOCK_CHECKSUM),
+        let remainder = body % self.block;
+        match remainder {
+            0 => Ok(blocks * data_per_block),
+            1..=BLOCK_CHECKSUM => Err(BodyError::ShortBlock(remainder)),
+            _ => Ok(blocks * data_per_block + remainder - BLOCK_CHECKSUM),
         }
     }
 
@@ -104,16 +104,16 @@ impl BodyLayout {
     /// `data`. Returns `None` if `position` is past the end or the body has no blocks.
     #[must_use]
     pub fn block_at(&self, position: u64, data: u64) -> Option<Block> {
-        let full = self.block_data()?;
+        let data_per_block = self.block_data()?;
         if position >= data {
             return None;
         }
-        let index = position / full;
-        let data_offset = index * full;
+        let index = position / data_per_block;
+        let data_offset = index * data_per_block;
         Some(Block {
             data_offset,
             file_offset: self.start + index * self.block,
-            length: full.min(data - data_offset),
+            length: data_per_block.min(data - data_offset),
         })
     }
 }

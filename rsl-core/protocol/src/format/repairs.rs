@@ -56,7 +56,9 @@ impl Repairs {
         all.sort_unstable();
         all.dedup();
         all.drain(..all.len().saturating_sub(MAX_SKIPS));
-        std::mem::replace(&mut self.skips, all) != self.skips
+        let has_changed = all != self.skips;
+        self.skips = all;
+        has_changed
     }
 
     /// Returns the `Repairs` for a new set that keeps the commands before `end`. Orders to skip commands from
@@ -101,11 +103,11 @@ impl Repairs {
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Repairs> {
         let (fields, sum) = bytes.split_last_chunk::<8>()?;
-        let rest = fields.strip_prefix(MAGIC)?;
+        let after_magic = fields.strip_prefix(MAGIC)?;
         if checksum(fields).to_le_bytes() != *sum {
             return None;
         }
-        Repairs::read(&mut Reader::new(&bytes.slice_ref(rest))).ok()
+        Repairs::read(&mut Reader::new(&bytes.slice_ref(after_magic))).ok()
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Repairs, DecodeError> {
@@ -175,29 +177,34 @@ impl ExecutionNote {
     /// in place.
     #[must_use]
     pub fn encode(&self) -> String {
-        let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();
-        let index =
-            self.unfinished.and_then(|at| at.index).map(|index| format!(".{index}")).unwrap_or_default();
+        let unfinished = match self.unfinished {
+            Some(Unfinished { decree, index: Some(index) }) => format!("{decree}.{index}"),
+            Some(Unfinished { decree, index: None }) => decree.to_string(),
+            None => String::new(),
+        };
         let applied = self.applied.0;
         let starting = u8::from(self.is_starting);
-        format!("applied {applied:<20}\nstarting {starting}\nunfinished {:31}\n{}", decree + &index, self.why)
+        format!("applied {applied:<20}\nstarting {starting}\nunfinished {unfinished:31}\n{}", self.why)
     }
 
     /// Reads the file. A damaged field counts as absent.
     #[must_use]
     pub fn parse(text: &str) -> ExecutionNote {
         let mut lines = text.splitn(4, '\n');
-        let mut field =
+        let mut next_field =
             |name: &str| lines.next().and_then(|line| line.strip_prefix(name)).unwrap_or_default().trim();
-        let applied = field("applied").parse().ok().map(Decree);
-        let is_starting = field("starting") == "1";
-        let at = field("unfinished");
-        let unfinished = match at.parse() {
+        let applied = next_field("applied").parse().ok().map(Decree);
+        let is_starting = next_field("starting") == "1";
+        let position = next_field("unfinished");
+        let unfinished = match position.parse() {
             Ok(CommandPosition { decree, index }) => Some(Unfinished { decree, index: Some(index) }),
-            Err(_) => at.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),
+            Err(_) => position.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),
         };
-        let why = field("").to_owned();
-        applied.map(|applied| ExecutionNote { applied, is_starting, unfinished, why }).unwrap_or_default()
+        let why = next_field("").to_owned();
+        match applied {
+            Some(applied) => ExecutionNote { applied, is_starting, unfinished, why },
+            None => ExecutionNote::default(),
+        }
     }
 }
 

@@ -127,11 +127,11 @@ pub struct LogScanner<'a, S: ?Sized> {
     source: &'a S,
     size: u64,
     /// The offset of the next record.
-    at: u64,
+    next_offset: u64,
     /// The bytes that were read ahead.
     window: Vec<u8>,
     /// The offset of `window` in the log.
-    window_at: u64,
+    window_offset: u64,
     /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads
     /// a linked (pipelined) vote.
     over_zeroes: Option<bool>,
@@ -144,7 +144,14 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// If the size cannot be read.
     pub fn new(source: &'a S) -> io::Result<LogScanner<'a, S>> {
         let size = source.size()?;
-        Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: None })
+        Ok(LogScanner {
+            source,
+            size,
+            next_offset: 0,
+            window: Vec::new(),
+            window_offset: 0,
+            over_zeroes: None,
+        })
     }
 
     /// Creates a scanner that starts at `offset` and stops at `end`. `offset` must be the start of a log
@@ -154,9 +161,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         LogScanner {
             source,
             size: end,
-            at: offset,
+            next_offset: offset,
             window: Vec::new(),
-            window_at: 0,
+            window_offset: 0,
             over_zeroes: Some(false),
         }
     }
@@ -173,7 +180,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// The offset of the next record.
     #[must_use]
     pub const fn offset(&self) -> u64 {
-        self.at
+        self.next_offset
     }
 
     /// Returns the next record or the end of the log. After the end or a fault, it returns the same result
@@ -182,8 +189,12 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// # Errors
     /// If the log is damaged before its last record.
     pub fn step(&mut self) -> Result<Step, LogFault> {
-        let offset = self.at;
-        let fault = |reason| LogFault { offset, reason };
+        let offset = self.next_offset;
+        self.read_record().map_err(|reason| LogFault { offset, reason })
+    }
+
+    fn read_record(&mut self) -> Result<Step, FaultReason> {
+        let offset = self.next_offset;
         let remaining = self.size.saturating_sub(offset);
         if remaining == 0 {
             return Ok(self.end(Tail::Clean));
@@ -191,19 +202,12 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         if remaining < PAGE {
             return Ok(self.end(Tail::PartialPage { length: remaining }));
         }
-        let page = self.bytes(offset, PAGE).map_err(|error| fault(FaultReason::Io(error)))?;
+
+        let page = self.bytes(offset, PAGE).map_err(FaultReason::Io)?;
         let (raw, id) = match record_head(&page) {
             Ok(head) => head,
-            Err(error @ RecordError::Header(_)) => {
-                return if self.is_zero_from(offset).map_err(|error| fault(FaultReason::Io(error)))? {
-                    Ok(self.end(Tail::Zeros))
-                } else if self.over_zeroes == Some(true) && is_zero(&page) {
-                    Ok(self.end(Tail::Headless))
-                } else {
-                    Err(fault(FaultReason::Record(error)))
-                };
-            }
-            Err(error) => return Err(fault(FaultReason::Record(error))),
+            Err(error @ RecordError::Header(_)) => return self.end_without_header(&page, error),
+            Err(error) => return Err(FaultReason::Record(error)),
         };
         let padded = round_to_page(u64::from(raw.length));
         let tail = TailRecord { header: raw.header, id, length: raw.length };
@@ -211,26 +215,42 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         if padded > remaining {
             return Ok(self.end(Tail::Torn(tail)));
         }
-        let bytes =
-            self.bytes(offset, u64::from(raw.length)).map_err(|error| fault(FaultReason::Io(error)))?;
+
+        let bytes = self.bytes(offset, u64::from(raw.length)).map_err(FaultReason::Io)?;
         match Record::decode_own(&bytes) {
             Ok(record) => {
-                self.at = offset + padded;
+                self.next_offset = offset + padded;
                 if matches!(&record, Record::Vote(vote) if vote.is_linked()) {
                     self.over_zeroes.get_or_insert(true);
                 }
                 Ok(Step::Record { offset, record })
             }
             Err(error @ RecordError::BadChecksum { .. }) => {
-                if self.is_zero_from(offset + padded).map_err(|error| fault(FaultReason::Io(error)))? {
-                    let torn = self.over_zeroes == Some(true) && bytes.chunks(page.len()).any(is_zero);
-                    Ok(self.end(if torn { Tail::Torn(tail) } else { Tail::Damaged(tail) }))
-                } else {
-                    Err(fault(FaultReason::Record(error)))
+                let is_last_record = self.is_zero_from(offset + padded).map_err(FaultReason::Io)?;
+                if !is_last_record {
+                    return Err(FaultReason::Record(error));
                 }
+                let lacks_a_page = self.is_preallocated() && bytes.chunks(page.len()).any(is_zero);
+                Ok(self.end(if lacks_a_page { Tail::Torn(tail) } else { Tail::Damaged(tail) }))
             }
-            Err(error) => Err(fault(FaultReason::Record(error))),
+            Err(error) => Err(FaultReason::Record(error)),
         }
+    }
+
+    /// Decides whether `page`, which should start a record but has no header, is the end of the log or
+    /// damage.
+    fn end_without_header(&self, page: &[u8], error: RecordError) -> Result<Step, FaultReason> {
+        if self.is_zero_from(self.next_offset).map_err(FaultReason::Io)? {
+            Ok(self.end(Tail::Zeros))
+        } else if self.is_preallocated() && is_zero(page) {
+            Ok(self.end(Tail::Headless))
+        } else {
+            Err(FaultReason::Record(error))
+        }
+    }
+
+    fn is_preallocated(&self) -> bool {
+        self.over_zeroes == Some(true)
     }
 
     /// Calls `each` with every complete record from `offset` on that starts at a page boundary, and with that
@@ -252,34 +272,34 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         offset: u64,
         mut each: impl FnMut(u64, &Record) -> Option<T>,
     ) -> io::Result<Option<T>> {
-        let mut at = offset;
-        while self.size.saturating_sub(at) >= PAGE {
-            let page = self.bytes(at, PAGE)?;
+        let mut page_offset = offset;
+        while self.size.saturating_sub(page_offset) >= PAGE {
+            let page = self.bytes(page_offset, PAGE)?;
             let mut step = PAGE;
             if let Ok((raw, _)) = record_head(&page) {
                 let padded = round_to_page(u64::from(raw.length));
-                if padded <= self.size - at
-                    && let Ok(record) = Record::decode_own(&self.bytes(at, u64::from(raw.length))?)
+                if padded <= self.size - page_offset
+                    && let Ok(record) = Record::decode_own(&self.bytes(page_offset, u64::from(raw.length))?)
                 {
-                    if let Some(found) = each(at, &record) {
+                    if let Some(found) = each(page_offset, &record) {
                         return Ok(Some(found));
                     }
                     step = padded;
                 }
             }
-            at += step;
+            page_offset += step;
         }
         Ok(None)
     }
 
     fn end(&self, tail: Tail) -> Step {
-        Step::End(LogEnd { offset: self.at, tail, size: self.size })
+        Step::End(LogEnd { offset: self.next_offset, tail, size: self.size })
     }
 
     /// The `length` bytes at `offset`, which must be inside the file.
     fn bytes(&mut self, offset: u64, length: u64) -> io::Result<Bytes> {
         let wanted = usize::try_from(length).map_err(io::Error::other)?;
-        let start = usize::try_from(offset.wrapping_sub(self.window_at)).unwrap_or(usize::MAX);
+        let start = usize::try_from(offset.wrapping_sub(self.window_offset)).unwrap_or(usize::MAX);
         if let Some(bytes) = self.window.get(start..).and_then(|rest| rest.get(..wanted)) {
             return Ok(Bytes::copy_from_slice(bytes));
         }
@@ -288,9 +308,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             read_exact_at(self.source, offset, &mut bytes)?;
             return Ok(bytes.into());
         }
-        let ahead = self.size.saturating_sub(offset).min(WINDOW as u64);
-        self.window.resize(usize::try_from(ahead).unwrap_or(WINDOW), 0);
-        self.window_at = offset;
+        let read_ahead = self.size.saturating_sub(offset).min(WINDOW as u64);
+        self.window.resize(usize::try_from(read_ahead).unwrap_or(WINDOW), 0);
+        self.window_offset = offset;
         if let Err(error) = read_exact_at(self.source, offset, &mut self.window) {
             self.window.clear();
             return Err(error);
@@ -302,12 +322,12 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     fn is_zero_from(&self, mut offset: u64) -> io::Result<bool> {
         let mut buffer = vec![0; WINDOW];
         while offset < self.size {
-            let rest = usize::try_from(self.size - offset).unwrap_or(WINDOW).min(WINDOW);
-            read_exact_at(self.source, offset, &mut buffer[..rest])?;
-            if !is_zero(&buffer[..rest]) {
+            let count = usize::try_from(self.size - offset).unwrap_or(WINDOW).min(WINDOW);
+            read_exact_at(self.source, offset, &mut buffer[..count])?;
+            if !is_zero(&buffer[..count]) {
                 return Ok(false);
             }
-            offset += rest as u64;
+            offset += count as u64;
         }
         Ok(true)
     }

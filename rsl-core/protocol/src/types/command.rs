@@ -46,8 +46,9 @@ impl FromStr for CommandPosition {
 
     fn from_str(text: &str) -> Result<CommandPosition, PositionError> {
         let (decree, index) = text.trim().split_once('.').ok_or(PositionError)?;
-        let both = decree.parse().ok().map(Decree).zip(index.parse().ok());
-        both.map(|(decree, index)| CommandPosition { decree, index }).ok_or(PositionError)
+        let decree = Decree(decree.parse().map_err(|_| PositionError)?);
+        let index = index.parse().map_err(|_| PositionError)?;
+        Ok(CommandPosition { decree, index })
     }
 }
 

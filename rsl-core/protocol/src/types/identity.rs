@@ -43,9 +43,12 @@ macro_rules! identifier {
             type Err = IdentifierError;
 
             fn from_str(text: &str) -> Result<$name, IdentifierError> {
-                let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-                let number = u128::from_str_radix(text, 16).ok().filter(|_| digits);
-                number.and_then(|number| $name::from_bytes(number.to_be_bytes())).ok_or(IdentifierError)
+                // `from_str_radix` alone would accept a sign, and fewer digits.
+                if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                    return Err(IdentifierError);
+                }
+                let number = u128::from_str_radix(text, 16).map_err(|_| IdentifierError)?;
+                $name::from_bytes(number.to_be_bytes()).ok_or(IdentifierError)
             }
         }
     };

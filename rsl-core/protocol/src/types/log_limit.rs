@@ -18,20 +18,20 @@ pub struct LogLimit<K = ()> {
     entries: BTreeMap<K, Entry>,
     /// The number of log lines that were suppressed for keys that did not fit into the table, or have been
     /// removed from it.
-    others: u64,
+    untracked_left_out: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     /// When a line was last logged.
-    at: Instant,
+    logged_at: Instant,
     /// The number of lines that were suppressed since the last logged line.
     left_out: u64,
 }
 
 impl<K> Default for LogLimit<K> {
     fn default() -> LogLimit<K> {
-        LogLimit { entries: BTreeMap::new(), others: 0 }
+        LogLimit { entries: BTreeMap::new(), untracked_left_out: 0 }
     }
 }
 
@@ -40,28 +40,26 @@ impl<K: Ord> LogLimit<K> {
     /// suppressed since the last logged line.
     pub fn allows(&mut self, now: Instant, key: K) -> Option<u64> {
         if let Some(entry) = self.entries.get_mut(&key) {
-            if now.since(entry.at) < INTERVAL {
+            if now.since(entry.logged_at) < INTERVAL {
                 entry.left_out += 1;
                 return None;
             }
             let left_out = entry.left_out;
-            *entry = Entry { at: now, left_out: 0 };
+            *entry = Entry { logged_at: now, left_out: 0 };
             return Some(left_out);
         }
         if self.entries.len() >= MAX_KEYS {
-            let others = &mut self.others;
-            self.entries.retain(|_, entry| {
-                let keep = now.since(entry.at) < INTERVAL;
-                *others += if keep { 0 } else { entry.left_out };
-                keep
-            });
+            for (_, expired) in self.entries.extract_if(.., |_, entry| now.since(entry.logged_at) >= INTERVAL)
+            {
+                self.untracked_left_out += expired.left_out;
+            }
         }
         if self.entries.len() >= MAX_KEYS {
-            self.others += 1;
+            self.untracked_left_out += 1;
             return None;
         }
-        self.entries.insert(key, Entry { at: now, left_out: 0 });
-        Some(std::mem::take(&mut self.others))
+        self.entries.insert(key, Entry { logged_at: now, left_out: 0 });
+        Some(std::mem::take(&mut self.untracked_left_out))
     }
 }
 

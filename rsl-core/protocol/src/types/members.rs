@@ -156,7 +156,10 @@ impl MemberSet {
                 return Err(MemberSetError::IdNotNumeric { id: node.id, version });
             }
         }
-        self.voters().next().map(drop).ok_or(MemberSetError::NoVoter)
+        if self.voters().next().is_none() {
+            return Err(MemberSetError::NoVoter);
+        }
+        Ok(())
     }
 
     /// The members that vote.

@@ -3,6 +3,7 @@
 
 mod description;
 mod findings;
+mod kinds;
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use super::{DecodeError, EncodeError, Obstacle};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 pub use description::{Description, Leadership};
 pub use findings::Findings;
+use kinds::{answer, request};
 
 /// The first bytes of every request and answer. No other message of the learn port begins with them.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
@@ -276,13 +278,13 @@ fn node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
 impl Edit {
     const fn kind(&self) -> u8 {
         match self {
-            Edit::Add(_) => 2,
-            Edit::Promote(_) => 3,
-            Edit::Remove(_) => 4,
-            Edit::Demote(_) => 14,
-            Edit::Move(_) => 15,
-            Edit::Set(_) => 16,
-            Edit::Cancel => 20,
+            Edit::Add(_) => request::ADD,
+            Edit::Promote(_) => request::PROMOTE,
+            Edit::Remove(_) => request::REMOVE,
+            Edit::Demote(_) => request::DEMOTE,
+            Edit::Move(_) => request::MOVE,
+            Edit::Set(_) => request::SET,
+            Edit::Cancel => request::CANCEL,
         }
     }
 
@@ -301,13 +303,13 @@ impl Edit {
 
     fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Edit, DecodeError> {
         Ok(match kind {
-            2 => Edit::Add(node(reader)?),
-            3 => Edit::Promote(reader.member_id(LAYOUT)?),
-            4 => Edit::Remove(reader.member_id(LAYOUT)?),
-            14 => Edit::Demote(reader.member_id(LAYOUT)?),
-            15 => Edit::Move(node(reader)?),
-            16 => Edit::Set(nodes(reader)?),
-            20 => Edit::Cancel,
+            request::ADD => Edit::Add(node(reader)?),
+            request::PROMOTE => Edit::Promote(reader.member_id(LAYOUT)?),
+            request::REMOVE => Edit::Remove(reader.member_id(LAYOUT)?),
+            request::DEMOTE => Edit::Demote(reader.member_id(LAYOUT)?),
+            request::MOVE => Edit::Move(node(reader)?),
+            request::SET => Edit::Set(nodes(reader)?),
+            request::CANCEL => Edit::Cancel,
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
@@ -343,40 +345,41 @@ impl Request {
     /// If a host name is too long.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         match self {
-            Request::Describe => frame(1, |_| Ok(())),
+            Request::Describe => frame(request::DESCRIBE, |_| Ok(())),
             Request::Change { edit, force } => frame(edit.kind(), |out| {
                 out.put_u8((*force).into());
                 edit.put(out)
             }),
-            Request::Wish { edit, is_repeated } => frame(17, |out| {
+            Request::Wish { edit, is_repeated } => frame(request::WISH, |out| {
                 out.put_slice(&[(*is_repeated).into(), edit.kind()]);
                 edit.put(out)
             }),
-            Request::Leadership(limit_ms) => field_frame(1, limit_ms),
-            Request::OwnMove { sender, moved } => frame(32, |out| {
+            Request::Leadership(limit_ms) => field_frame(request::DESCRIBE, limit_ms),
+            Request::OwnMove { sender, moved } => frame(request::OWN_MOVE, |out| {
                 put_member_id(*sender, LAYOUT, out)?;
                 Edit::Move(moved.clone()).put(out)
             }),
-            Request::Wanted => frame(18, |_| Ok(())),
-            Request::Resume(offset) => field_frame(19, offset),
-            Request::UncheckedBackup(pause_ms) => field_frame(30, pause_ms),
-            Request::WrittenBytes => frame(31, |_| Ok(())),
-            Request::Transfer(id) => frame(5, |out| put_member_id(*id, LAYOUT, out)),
-            Request::Checkpoint(decree) => frame(6, |out| {
+            Request::Wanted => frame(request::WANTED, |_| Ok(())),
+            Request::Resume(offset) => field_frame(request::RESUME, offset),
+            Request::UncheckedBackup(pause_ms) => field_frame(request::UNCHECKED_BACKUP, pause_ms),
+            Request::WrittenBytes => frame(request::WRITTEN_BYTES, |_| Ok(())),
+            Request::Transfer(id) => frame(request::TRANSFER, |out| put_member_id(*id, LAYOUT, out)),
+            Request::Checkpoint(decree) => frame(request::CHECKPOINT, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
-            Request::Backup => frame(7, |_| Ok(())),
-            Request::CopyCheckpoint(decree) => frame(8, |out| {
+            Request::Backup => frame(request::BACKUP, |_| Ok(())),
+            Request::CopyCheckpoint(decree) => frame(request::COPY_CHECKPOINT, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
-            Request::State(decree) => frame(9, |out| {
+            Request::State(decree) => frame(request::STATE, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
             Request::Copy { at_least, pause_ms, is_spare } => {
-                frame(if at_least.is_some() { 9 } else { 7 }, |out| {
+                let kind = if at_least.is_some() { request::STATE } else { request::BACKUP };
+                frame(kind, |out| {
                     if let Some(decree) = at_least {
                         out.put_u64_le(decree.0);
                     }
@@ -385,12 +388,12 @@ impl Request {
                     Ok(())
                 })
             }
-            Request::Findings => frame(10, |_| Ok(())),
-            Request::Check => frame(11, |_| Ok(())),
-            Request::TakeState(id) => frame(12, |out| put_member_id(*id, LAYOUT, out)),
-            Request::ResetTime => frame(13, |_| Ok(())),
-            Request::ChooseState => frame(21, |_| Ok(())),
-            Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(9, |out| {
+            Request::Findings => frame(request::FINDINGS, |_| Ok(())),
+            Request::Check => frame(request::CHECK, |_| Ok(())),
+            Request::TakeState(id) => frame(request::TAKE_STATE, |out| put_member_id(*id, LAYOUT, out)),
+            Request::ResetTime => frame(request::RESET_TIME, |_| Ok(())),
+            Request::ChooseState => frame(request::CHOOSE_STATE, |_| Ok(())),
+            Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(request::STATE, |out| {
                 out.put_u64_le(at_least.0);
                 out.put_u32_le(*pause_ms);
                 out.put_u8((*is_spare).into());
@@ -407,44 +410,50 @@ impl Request {
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
-            1 => u32::read(&mut reader).map_or(Request::Describe, Request::Leadership),
-            32 => Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: node(&mut reader)? },
-            2..=4 | 14..=16 => {
+            request::DESCRIBE => u32::read(&mut reader).map_or(Request::Describe, Request::Leadership),
+            request::OWN_MOVE => {
+                Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: node(&mut reader)? }
+            }
+            request::ADD
+            | request::PROMOTE
+            | request::REMOVE
+            | request::DEMOTE
+            | request::MOVE
+            | request::SET => {
                 Request::Change { force: reader.u8("force")? != 0, edit: Edit::read(kind, &mut reader)? }
             }
-            17 => Request::Wish {
+            request::WISH => Request::Wish {
                 is_repeated: reader.u8("repeated")? != 0,
                 edit: Edit::read(reader.u8("kind of the edit")?, &mut reader)?,
             },
-            18 => Request::Wanted,
-            30 => Request::UncheckedBackup(Field::read(&mut reader)?),
-            31 => Request::WrittenBytes,
-            19 => Request::Resume(reader.u64("offset")?),
-            5 => Request::Transfer(reader.member_id(LAYOUT)?),
-            6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
-            8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
-            10 => Request::Findings,
-            11 => Request::Check,
-            12 => Request::TakeState(reader.member_id(LAYOUT)?),
-            13 => Request::ResetTime,
-            21 => Request::ChooseState,
-            // `Backup` (7) and `State` (9). Appended fields make either a `Copy`, or the latter a
-            // `CopyWithin`.
-            7 | 9 => {
-                let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
-                if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {
-                    Request::Copy {
-                        at_least,
-                        pause_ms: reader.u32("pause")?,
-                        is_spare: reader.u8("spare")? != 0,
-                    }
-                    .within(reader.array("set").ok().and_then(SetId::from_bytes))
-                } else {
-                    at_least.map_or(Request::Backup, Request::State)
-                }
-            }
+            request::WANTED => Request::Wanted,
+            request::UNCHECKED_BACKUP => Request::UncheckedBackup(Field::read(&mut reader)?),
+            request::WRITTEN_BYTES => Request::WrittenBytes,
+            request::RESUME => Request::Resume(reader.u64("offset")?),
+            request::TRANSFER => Request::Transfer(reader.member_id(LAYOUT)?),
+            request::CHECKPOINT => Request::Checkpoint(Decree(reader.u64("decree")?)),
+            request::COPY_CHECKPOINT => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
+            request::FINDINGS => Request::Findings,
+            request::CHECK => Request::Check,
+            request::TAKE_STATE => Request::TakeState(reader.member_id(LAYOUT)?),
+            request::RESET_TIME => Request::ResetTime,
+            request::CHOOSE_STATE => Request::ChooseState,
+            request::BACKUP => Request::read_copy(None, &mut reader)?,
+            request::STATE => Request::read_copy(Some(Decree(reader.u64("decree")?)), &mut reader)?,
             other => return Err(DecodeError::UnknownId(other.into())),
         })
+    }
+
+    /// Reads the optional fields of a `Backup`, or of a `State` with the decree `at_least`. They make either
+    /// request a `Copy`, and the identity of a set makes the latter a `CopyWithin`.
+    fn read_copy(at_least: Option<Decree>, reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
+        if reader.remaining() == 0 {
+            return Ok(at_least.map_or(Request::Backup, Request::State));
+        }
+        let pause_ms = reader.u32("pause")?;
+        let is_spare = reader.u8("spare")? != 0;
+        let set = reader.array("set").ok().and_then(SetId::from_bytes);
+        Ok(Request::Copy { at_least, pause_ms, is_spare }.within(set))
     }
 }
 
@@ -463,16 +472,16 @@ impl Answer {
     /// If a member set cannot be encoded.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         match self {
-            Answer::Description(description) => frame(1, |out| description.put(out)),
-            Answer::Leadership(leadership) => frame(31, |out| leadership.put(out)),
-            Answer::Done => frame(2, |_| Ok(())),
-            Answer::NotPrimary => frame(3, |_| Ok(())),
-            Answer::Failed(why) => frame(4, |out| {
+            Answer::Description(description) => frame(answer::DESCRIPTION, |out| description.put(out)),
+            Answer::Leadership(leadership) => frame(answer::LEADERSHIP, |out| leadership.put(out)),
+            Answer::Done => frame(answer::DONE, |_| Ok(())),
+            Answer::NotPrimary => frame(answer::NOT_PRIMARY, |_| Ok(())),
+            Answer::Failed(why) => frame(answer::FAILED, |out| {
                 put_text(why, out);
                 Ok(())
             }),
             Answer::State(decree, configuration, members)
-            | Answer::RolledBackState(decree, configuration, members, _) => frame(6, |out| {
+            | Answer::RolledBackState(decree, configuration, members, _) => frame(answer::STATE, |out| {
                 out.put_u64_le(decree.0);
                 out.put_u32_le(*configuration);
                 encode_member_set(members, LAYOUT, CookieLimit::OwnLog, out)?;
@@ -481,15 +490,15 @@ impl Answer {
                 }
                 Ok(())
             }),
-            Answer::Findings(findings) => frame(7, |out| {
+            Answer::Findings(findings) => frame(answer::FINDINGS, |out| {
                 findings.put(out);
                 Ok(())
             }),
-            Answer::Wanted(wanted) => field_frame(8, &**wanted),
-            Answer::WrittenBytes(count) => field_frame(30, count),
-            Answer::Waits(obstacle) => field_frame(9, obstacle),
-            Answer::Refused(obstacle) => field_frame(10, obstacle),
-            Answer::File(length) => frame(5, |out| {
+            Answer::Wanted(wanted) => field_frame(answer::WANTED, &**wanted),
+            Answer::WrittenBytes(count) => field_frame(answer::WRITTEN_BYTES, count),
+            Answer::Waits(obstacle) => field_frame(answer::WAITS, obstacle),
+            Answer::Refused(obstacle) => field_frame(answer::REFUSED, obstacle),
+            Answer::File(length) => frame(answer::FILE, |out| {
                 out.put_u64_le(*length);
                 Ok(())
             }),
@@ -504,13 +513,13 @@ impl Answer {
     pub fn decode(bytes: &Bytes) -> Result<Answer, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
-            1 => Answer::Description(Box::new(Description::read(&mut reader)?)),
-            31 => Answer::Leadership(Box::new(Leadership::read(&mut reader)?)),
-            2 => Answer::Done,
-            3 => Answer::NotPrimary,
-            4 => Answer::Failed(text(&mut reader)?),
-            5 => Answer::File(reader.u64("length")?),
-            6 => {
+            answer::DESCRIPTION => Answer::Description(Box::new(Description::read(&mut reader)?)),
+            answer::LEADERSHIP => Answer::Leadership(Box::new(Leadership::read(&mut reader)?)),
+            answer::DONE => Answer::Done,
+            answer::NOT_PRIMARY => Answer::NotPrimary,
+            answer::FAILED => Answer::Failed(text(&mut reader)?),
+            answer::FILE => Answer::File(reader.u64("length")?),
+            answer::STATE => {
                 let decree = Decree(reader.u64("decree")?);
                 let configuration = reader.u32("configuration")?;
                 let members = reader.member_set(LAYOUT, CookieLimit::OwnLog)?;
@@ -519,11 +528,11 @@ impl Answer {
                     Err(_) => Answer::State(decree, configuration, members),
                 }
             }
-            7 => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
-            8 => Answer::Wanted(Box::new(Field::read(&mut reader)?)),
-            30 => Answer::WrittenBytes(reader.u64("count")?),
-            9 => Answer::Waits(Field::read(&mut reader)?),
-            10 => Answer::Refused(Field::read(&mut reader)?),
+            answer::FINDINGS => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
+            answer::WANTED => Answer::Wanted(Box::new(Field::read(&mut reader)?)),
+            answer::WRITTEN_BYTES => Answer::WrittenBytes(reader.u64("count")?),
+            answer::WAITS => Answer::Waits(Field::read(&mut reader)?),
+            answer::REFUSED => Answer::Refused(Field::read(&mut reader)?),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }

@@ -17,18 +17,18 @@ const MAGIC: &[u8; 8] = b"RSLHELLO";
 /// The magic bytes before the `Statement`, which describes the sender's configuration and history. The
 /// `Statement` is placed after the trailer's checksum, because earlier releases would mistake extra bytes
 /// inside the trailer for a `LaneAddress`.
-const STATEMENT: &[u8; 8] = b"RSLSTATE";
+const STATEMENT_MAGIC: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
-const SIZE: u16 = 161;
+const MIN_SIZE: u16 = 161;
 /// The encoded size of `Announcement::passed`. Some replies carry that field after the common fields.
-const PASSED: u16 = 8;
+const PASSED_SIZE: u16 = 8;
 /// The placeholder that is encoded when `passed` is `None` and further fields follow.
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
 /// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so
 /// earlier releases cannot confuse the two.
-const VOTING_STATUS: u16 = 16;
+const VOTING_STATUS_SIZE: u16 = 16;
 /// Encodes `VotingStatus::InDoubt`, which means that the member may not vote. The value takes the place of
 /// the field `generation`.
 const IN_DOUBT: u64 = u64::MAX;
@@ -177,21 +177,22 @@ impl Announcement {
     pub fn chosen(&self, message: &Message) -> Option<Position> {
         let Message::StatusResponse(response) = message else { return None };
         let header = &response.header;
-        let own = response.state == PRIMARY && header.ballot.member == header.member;
-        (own && self.passed == Some(header.decree)).then(|| header.position())
+        let is_own_vote = response.state == PRIMARY && header.ballot.member == header.member;
+        (is_own_vote && self.passed == Some(header.decree)).then(|| header.position())
     }
 
     /// The bytes of the trailer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let passed =
-            self.passed.or((self.lane.is_some() || self.voting_status.is_some()).then_some(NOT_PASSED));
-        let size = SIZE
-            + passed.map_or(0, |_| PASSED)
+        let has_later_fields = self.lane.is_some() || self.voting_status.is_some();
+        let passed = if has_later_fields { self.passed.or(Some(NOT_PASSED)) } else { self.passed };
+        let size = MIN_SIZE
+            + passed.map_or(0, |_| PASSED_SIZE)
             + self.lane.map_or(0, |_| LANE)
-            + self.voting_status.map_or(0, |_| VOTING_STATUS);
-        let stated = STATEMENT.len() + self.statement.size() + self.supplement.size();
-        let mut out = BytesMut::with_capacity(usize::from(size) + stated);
+            + self.voting_status.map_or(0, |_| VOTING_STATUS_SIZE);
+        let statement_size = STATEMENT_MAGIC.len() + self.statement.size() + self.supplement.size();
+
+        let mut out = BytesMut::with_capacity(usize::from(size) + statement_size);
         out.put_slice(MAGIC);
         out.put_u16_le(size);
         out.put_u16_le(self.highest_version);
@@ -202,6 +203,7 @@ impl Announcement {
         out.put_slice(&self.ip.octets());
         out.put_u16_le(self.rsl_port);
         out.put_u16_le(self.learn_port);
+
         if let Some(passed) = passed {
             out.put_u64_le(passed.0);
         }
@@ -216,11 +218,13 @@ impl Announcement {
             out.put_u64_le(generation);
             out.put_u64_le(began_with.0);
         }
+
         let sum = checksum(&out);
         out.put_u64_le(sum);
         assert_eq!(out.len(), usize::from(size), "size of a trailer");
+
         if let Some(statement) = &self.statement {
-            out.put_slice(STATEMENT);
+            out.put_slice(STATEMENT_MAGIC);
             statement.put(&mut out);
             if let Some(supplement) = &self.supplement {
                 supplement.put(&mut out);
@@ -237,22 +241,28 @@ impl Announcement {
         if !Announcement::fits(message) {
             return None;
         }
-        let rest = bytes.get(start..)?;
-        let length = rest.strip_prefix(MAGIC)?.first_chunk::<2>()?;
-        let length = u16::from_le_bytes(*length);
-        if !(SIZE..=MAX_SIZE).contains(&length) {
+        let trailer = bytes.get(start..)?;
+        let length = u16::from_le_bytes(*trailer.strip_prefix(MAGIC)?.first_chunk::<2>()?);
+        if !(MIN_SIZE..=MAX_SIZE).contains(&length) {
             return None;
         }
-        let (fields, sum) = rest.get(..length.into())?.split_at(usize::from(length) - 8);
+        let (checked, after_checksum) = trailer.split_at_checked(length.into())?;
+        let (fields, sum) = checked.split_last_chunk::<8>()?;
         if checksum(fields).to_le_bytes() != *sum {
             return None;
         }
+        let Ok(Some(mut announcement)) = Announcement::read(&bytes.slice_ref(fields)) else { return None };
+
         // The `Statement` has no checksum of its own, because the packet's checksum covers it.
-        let stated = bytes.slice_ref(rest[length.into()..].strip_prefix(STATEMENT).unwrap_or_default());
-        let mut stated = Reader::new(&stated);
-        let statement = Statement::read(&mut stated).ok();
-        let supplement = statement.and_then(|_| Supplement::read(&mut stated).ok());
-        Some(Announcement { statement, supplement, ..Announcement::read(&bytes.slice_ref(fields)).ok()?? })
+        if let Some(statement) = after_checksum.strip_prefix(STATEMENT_MAGIC) {
+            let statement = bytes.slice_ref(statement);
+            let mut reader = Reader::new(&statement);
+            announcement.statement = Statement::read(&mut reader).ok();
+            if announcement.statement.is_some() {
+                announcement.supplement = Supplement::read(&mut reader).ok();
+            }
+        }
+        Some(announcement)
     }
 
     /// Decodes the fields of an announcement. Returns `None` if they contain no directory id.

@@ -30,13 +30,14 @@ pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
     // Let F(r, B) be the CRC register after processing the bytes B from the initial value r, and let P be
     // `EMPTY`. Then F(a, B) = F(a xor P, zeroes) xor F(P, B), and each zero byte multiplies the register by
     // x^8.
-    let mut zeroes = a ^ EMPTY;
-    let mut rest = length_b;
-    while rest > 0 {
-        zeroes = multiply(zeroes, POWERS[rest.trailing_zeros() as usize]);
-        rest &= rest - 1;
+    let mut register = a ^ EMPTY;
+    // Each set bit of the length contributes one factor from `POWERS`.
+    let mut length_bits = length_b;
+    while length_bits > 0 {
+        register = multiply(register, POWERS[length_bits.trailing_zeros() as usize]);
+        length_bits &= length_bits - 1;
     }
-    zeroes ^ b
+    register ^ b
 }
 
 /// Element k is x^(8 * 2^k). Processing 2^k zero bytes multiplies the CRC register by that value.
@@ -54,19 +55,19 @@ static POWERS: [u64; 64] = {
 
 /// Up to this input length, a table look-up is faster than setting up the vector instructions. Packet headers
 /// and typical answers are below this length.
-const SHORT: usize = 24;
+const MAX_TABLE_LEN: usize = 24;
 
-/// `BYTES[k][b]` is the CRC register after the byte `b` and `k` zero bytes. So the eight look-ups for a
+/// `BYTE_TABLES[k][b]` is the CRC register after the byte `b` and `k` zero bytes. So the eight look-ups for a
 /// 64-bit word are independent of each other.
-static BYTES: [[u64; 256]; 8] = {
+static BYTE_TABLES: [[u64; 256]; 8] = {
     let mut products = [[0; 256]; 8];
-    let mut at = 0;
-    while at < 8 * 256 {
-        let row = at / 256;
-        let byte = at % 256;
+    let mut index = 0;
+    while index < 8 * 256 {
+        let row = index / 256;
+        let byte = index % 256;
         let before = if row == 0 { byte as u64 } else { products[row - 1][byte] };
         products[row][byte] = multiply(before, POWERS[0]);
-        at += 1;
+        index += 1;
     }
     products
 };
@@ -87,21 +88,32 @@ const fn multiply(a: u64, mut b: u64) -> u64 {
 
 /// Feeds `bytes` into a CRC register whose value is `register`, and returns the new value.
 fn advance(register: u64, bytes: &[u8]) -> u64 {
-    if bytes.len() <= SHORT {
-        let add_word = |register: u64, word: &[u8; 8]| {
-            let last_first = (register ^ u64::from_le_bytes(*word)).to_be_bytes();
-            BYTES.iter().zip(last_first).fold(0, |sum, (row, byte)| sum ^ row[usize::from(byte)])
-        };
-        let add_byte = |register: u64, byte: &u8| {
-            BYTES[0][usize::from(register.to_le_bytes()[0] ^ byte)] ^ register >> 8
-        };
-        let (words, rest) = bytes.as_chunks();
-        return rest.iter().fold(words.iter().fold(register, add_word), add_byte);
+    if bytes.len() <= MAX_TABLE_LEN {
+        return advance_by_table(register, bytes);
     }
     let mut parameters = *PARAMETERS;
     parameters.init = register;
     parameters.init_algorithm = register;
     crc_fast::checksum_with_params(parameters, bytes)
+}
+
+/// Like [`advance`], but with table look-ups: first whole words, and then single bytes.
+#[inline]
+fn advance_by_table(mut register: u64, bytes: &[u8]) -> u64 {
+    let (words, tail) = bytes.as_chunks::<8>();
+    for word in words {
+        // The last byte of the word is followed by no other byte, so it uses the first table.
+        let last_byte_first = (register ^ u64::from_le_bytes(*word)).to_be_bytes();
+        register = 0;
+        for (table, byte) in BYTE_TABLES.iter().zip(last_byte_first) {
+            register ^= table[usize::from(byte)];
+        }
+    }
+    for byte in tail {
+        let index = register.to_le_bytes()[0] ^ byte;
+        register = BYTE_TABLES[0][usize::from(index)] ^ (register >> 8);
+    }
+    register
 }
 
 /// Computes the checksum of bytes that arrive in pieces.

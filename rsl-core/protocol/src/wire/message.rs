@@ -109,8 +109,10 @@ impl Header {
     /// that vote is linked (pipelined).
     #[must_use]
     pub fn linked_ballot(&self) -> Option<(u32, usize)> {
-        let owner = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?.checked_sub(1)?;
-        Some((u32::try_from(self.payload >> 32).ok()?, owner))
+        // The upper half is the ballot number. The lower half is the owner's index plus 1, or 0 for none.
+        let number = u32::try_from(self.payload >> 32).ok()?;
+        let lower_half = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?;
+        Some((number, lower_half.checked_sub(1)?))
     }
 
     /// Returns this header with a ballot encoded in its payload, for [`linked_ballot`](Self::linked_ballot)

@@ -57,7 +57,7 @@ pub(super) fn open(carrier: &Prepare) -> Result<(Header, u8, Reader<'_>), Decode
 /// The Prepare in `message`, if it carries a parcel that is sent with the message id [`OWN_ID`].
 pub(super) fn with_own_id(message: &Message) -> Option<&Prepare> {
     let Message::Prepare(carrier) = message else { return None };
-    (is_in(carrier) && number(carrier)? > LAST_AS_PREPARE).then_some(carrier)
+    if is_in(carrier) && number(carrier)? > LAST_AS_PREPARE { Some(carrier) } else { None }
 }
 
 pub(super) fn encode_with_own_id(carrier: &Prepare) -> Result<Bytes, EncodeError> {

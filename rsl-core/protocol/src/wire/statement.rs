@@ -81,8 +81,8 @@ impl Reach {
     /// half is the index of the ballot's owner among the members.
     #[must_use]
     pub fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
-        u64::from(ballot.id) << 32
-            | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
+        let owner_index = members.nodes.iter().filter(|node| node.id < ballot.member).count();
+        (u64::from(ballot.id) << 32) | owner_index as u64
     }
 
     /// Returns true if this log still contains what its member reported earlier: the committed decree `held`,
@@ -98,14 +98,14 @@ impl ListHash {
     /// The hash of these members.
     #[must_use]
     pub fn of(members: &MemberSet) -> ListHash {
-        let add = |ListHash { sum, filter: (low, high) }, node: &Node| {
-            let (own_low, own_high) = bits_of(node.id);
-            ListHash {
-                sum: sum.wrapping_add(ListHash::entry(node)),
-                filter: (low | own_low, high | own_high),
-            }
-        };
-        members.nodes.iter().fold(ListHash::default(), add)
+        let mut hash = ListHash::default();
+        for node in &members.nodes {
+            hash.sum = hash.sum.wrapping_add(ListHash::entry(node));
+            let (low, high) = bits_of(node.id);
+            hash.filter.0 |= low;
+            hash.filter.1 |= high;
+        }
+        hash
     }
 
     /// One hash for each member, in ascending order. Each hash covers the member's id, and whether the member
@@ -118,7 +118,7 @@ impl ListHash {
     }
 
     fn entry(node: &Node) -> u64 {
-        spread(checksum(node.id.as_bytes()) ^ u64::from(node.is_voting()))
+        mix(checksum(node.id.as_bytes()) ^ u64::from(node.is_voting()))
     }
 
     /// The hash as one number.
@@ -138,7 +138,7 @@ impl ListHash {
 
 /// Mixes the bits with a step of SplitMix64. The checksum is linear, so two lists of similar ids would
 /// otherwise often have equal hashes.
-const fn spread(number: u64) -> u64 {
+const fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let number = (number ^ number >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
     number ^ number >> 31
@@ -146,8 +146,9 @@ const fn spread(number: u64) -> u64 {
 
 /// The bits that a member sets in the Bloom filter: two in each half.
 fn bits_of(member: MemberId) -> (u64, u64) {
-    let hash = spread(checksum(member.as_bytes()));
-    let bit = |place: u32| 1 << (hash >> (6 * place) & 63);
+    let hash = mix(checksum(member.as_bytes()));
+    // Each group of six bits of the hash selects one of 64 bits.
+    let bit = |group: u32| 1 << ((hash >> (6 * group)) & 63);
     (bit(0) | bit(1), bit(2) | bit(3))
 }
 

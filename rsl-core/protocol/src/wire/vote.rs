@@ -28,7 +28,7 @@ struct Parsed {
     link: Option<Link>,
     request_count: u32,
     /// The offset of the requests in `encoded`.
-    requests_at: usize,
+    requests_offset: usize,
     encoded: Bytes,
 }
 
@@ -97,14 +97,14 @@ impl Vote {
             return Err(EncodeError::RequestsInReconfiguration);
         }
         let size = content.requests.iter().map(|request| 4 + request.len() as u64).sum();
-        let parts = VoteHead {
+        let head = VoteHead {
             cookie: &content.cookie,
             reconfiguration: content.reconfiguration.as_ref(),
             limit: CookieLimit::Enforced,
             relinquish: content.relinquish,
             link,
         };
-        parts.build(header, size, |out| {
+        head.build(header, size, |out| {
             for request in &content.requests {
                 out.put_u32_le(length_u32("request", request.len() as u64)?);
                 out.put_slice(request);
@@ -127,7 +127,7 @@ impl Vote {
         let version = header.version.max(self.version());
         let payload = if self.is_linked() { header.payload } else { 0 };
         let header = Header { version, payload, ..header };
-        let parts = VoteHead {
+        let head = VoteHead {
             cookie: &cookie,
             reconfiguration: self.0.reconfiguration.as_ref(),
             // The cookie's length is not limited here: this replica has already accepted the value, so it
@@ -136,8 +136,8 @@ impl Vote {
             relinquish: false,
             link: self.0.link,
         };
-        let requests = &self.0.encoded[self.0.requests_at..];
-        parts.build(header, requests.len() as u64, |out| {
+        let requests = &self.0.encoded[self.0.requests_offset..];
+        head.build(header, requests.len() as u64, |out| {
             out.put_slice(requests);
             Ok(self.0.request_count)
         })
@@ -195,7 +195,7 @@ impl Vote {
         } else {
             None
         };
-        let requests_at = reader.offset();
+        let requests_offset = reader.offset();
         if reconfiguration.is_some() && reader.remaining() > 0 {
             return Err(DecodeError::TrailingBytes(reader.remaining()));
         }
@@ -207,7 +207,7 @@ impl Vote {
             relinquish,
             link,
             request_count,
-            requests_at,
+            requests_offset,
             encoded: bytes.slice(..length),
         })))
     }
@@ -315,11 +315,11 @@ impl Vote {
     /// The requests in the order of execution [WIRE-83]. They point into the vote's buffer, so nothing is
     /// copied.
     pub fn requests(&self) -> impl Iterator<Item = Bytes> + '_ {
-        let mut rest = self.0.encoded.slice(self.0.requests_at..);
+        let mut remaining = self.0.encoded.slice(self.0.requests_offset..);
         std::iter::from_fn(move || {
-            let length = rest.first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes) as usize)?;
-            let request = rest.slice(4..4 + length);
-            rest = rest.slice(4 + length..);
+            let length = remaining.first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes) as usize)?;
+            let request = remaining.slice(4..4 + length);
+            remaining = remaining.slice(4 + length..);
             Some(request)
         })
     }
@@ -333,11 +333,11 @@ impl Vote {
     /// The requests that follow the first `count` requests. `len` must be the total size of the skipped
     /// requests, which lets the skip take constant time.
     pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.0.encoded[self.0.requests_at + 4 * count + len..];
+        let mut remaining = &self.0.encoded[self.0.requests_offset + 4 * count + len..];
         std::iter::from_fn(move || {
-            let (length, after) = rest.split_first_chunk::<4>()?;
-            let request;
-            (request, rest) = after.split_at(u32::from_le_bytes(*length) as usize);
+            let (length, after) = remaining.split_first_chunk::<4>()?;
+            let (request, after_request) = after.split_at(u32::from_le_bytes(*length) as usize);
+            remaining = after_request;
             Some(request)
         })
     }
@@ -345,7 +345,7 @@ impl Vote {
     /// A checksum of the requests alone, which a re-proposal does not change.
     #[must_use]
     pub fn checksum_of_requests(&self) -> u64 {
-        checksum(&self.0.encoded[self.0.requests_at..])
+        checksum(&self.0.encoded[self.0.requests_offset..])
     }
 
     /// The complete encoded message, checksum included.
@@ -365,11 +365,13 @@ impl Vote {
     #[must_use]
     pub fn same_value(&self, other: &Vote) -> bool {
         match (&self.0.reconfiguration, &other.0.reconfiguration) {
-            (None, None) => self.0.encoded[self.0.requests_at..] == other.0.encoded[other.0.requests_at..],
+            (None, None) => {
+                self.0.encoded[self.0.requests_offset..] == other.0.encoded[other.0.requests_offset..]
+            }
             (Some(ours), Some(theirs)) => {
                 let ours = encoded_members(ours, self.version());
                 let theirs = encoded_members(theirs, other.version());
-                ours.eq(theirs) && self.set_cookie() == other.set_cookie()
+                ours.eq(theirs) && self.member_set_cookie() == other.member_set_cookie()
             }
             (None, Some(_)) | (Some(_), None) => false,
         }
@@ -381,7 +383,7 @@ impl Vote {
         self.link() == other.link() && self.same_value(other)
     }
 
-    fn set_cookie(&self) -> &[u8] {
+    fn member_set_cookie(&self) -> &[u8] {
         self.0.reconfiguration.as_ref().map_or(&[], |set| &set.cookie)
     }
 }
@@ -459,7 +461,7 @@ impl VoteHead<'_> {
             out[..2].copy_from_slice(&LINKED.to_le_bytes());
             out.put_u64_le(link.number());
         }
-        let requests_at = out.len();
+        let requests_offset = out.len();
         let request_count = requests(&mut out)?;
         assert_eq!(out.len(), length as usize, "size of a vote");
         let checksum = message_checksum(&out);
@@ -471,7 +473,7 @@ impl VoteHead<'_> {
             relinquish: self.relinquish,
             link: self.link,
             request_count,
-            requests_at,
+            requests_offset,
             encoded: out.freeze(),
         })))
     }

@@ -22,6 +22,16 @@ const UNCHANGED: u8 = 0;
 const ADDED: u8 = 1;
 const PROMOTED: u8 = 2;
 
+/// The parts of a cookie that holds a wish. Its bytes are `application`, `wish`, the length of `wish`,
+/// `checksum` and `MAGIC`.
+struct WishCookie {
+    /// The application's own cookie.
+    application: Bytes,
+    /// The encoded list of requested members, followed by the marks.
+    wish: Bytes,
+    checksum: u64,
+}
+
 impl MemberSet {
     /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie.
     /// `None` if the cookie has no room for that list.
@@ -43,19 +53,22 @@ impl MemberSet {
         if marks.iter().all(|mark| *mark == UNCHANGED) {
             marks.clear();
         }
-        let wanted = [&encoded(wanted)[..], &marks].concat();
-        let sum = self.seal(number, &wanted);
-        let length = u32::try_from(wanted.len()).ok()?;
-        let cookie = [&self.cookie[..], &wanted, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
-        (cookie.len() <= MAX_MEMBER_SET_COOKIE)
-            .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
+
+        let wish = [&encoded(wanted)[..], &marks].concat();
+        let sum = self.wish_checksum(number, &wish);
+        let length = u32::try_from(wish.len()).ok()?;
+        let cookie = [&self.cookie[..], &wish, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
+        if cookie.len() > MAX_MEMBER_SET_COOKIE {
+            return None;
+        }
+        Some(MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
     }
 
     /// A copy of this member set whose cookie no longer holds the list of requested members. `None` if the
     /// cookie holds no such list.
     #[must_use]
     pub fn without_wish(&self) -> Option<MemberSet> {
-        let (cookie, ..) = self.split_cookie()?;
+        let cookie = self.split_cookie()?.application;
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
@@ -63,7 +76,11 @@ impl MemberSet {
     /// any pending membership change is removed from it.
     #[must_use]
     pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
-        MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
+        let cookie = match self.split_cookie() {
+            Some(parts) => parts.application,
+            None => self.cookie.clone(),
+        };
+        MemberSet { nodes, cookie }
     }
 
     /// The members that an operator wants, as recorded in the cookie. `None` unless the list was recorded for
@@ -80,7 +97,7 @@ impl MemberSet {
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, marks) = self.read_wish(number)?;
-        let earlier = self.nodes.iter().enumerate().filter_map(|(place, node)| match marks.get(place) {
+        let earlier = self.nodes.iter().enumerate().filter_map(|(index, node)| match marks.get(index) {
             Some(&ADDED) => None,
             Some(&PROMOTED) => Some(node.voting(false)),
             _ => Some(node.clone()),
@@ -90,26 +107,33 @@ impl MemberSet {
 
     /// Decodes the requested members from the cookie. Also returns the marks that follow that list.
     fn read_wish(&self, number: u32) -> Option<(MemberSet, Bytes)> {
-        let (cookie, wish, _) =
-            self.split_cookie().filter(|(_, wish, sum)| *sum == self.seal(number, wish))?;
+        let WishCookie { application, wish, checksum } = self.split_cookie()?;
+        if checksum != self.wish_checksum(number, &wish) {
+            return None;
+        }
         let mut reader = Reader::new(&wish);
-        let wanted = MemberSet { cookie, ..MemberSet::read(&mut reader).ok()? };
+        let wanted = MemberSet { cookie: application, ..MemberSet::read(&mut reader).ok()? };
         Some((wanted, wish.slice(reader.offset()..)))
     }
 
-    /// Splits the cookie into the application's own bytes, the encoded wish, and the wish's checksum.
-    fn split_cookie(&self) -> Option<(Bytes, Bytes, u64)> {
-        let (rest, sum) = self.cookie.strip_suffix(MAGIC)?.split_last_chunk()?;
-        let (rest, length) = rest.split_last_chunk()?;
-        let own = rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?;
-        Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
+    /// Splits the cookie into its parts. `None` if it holds no wish.
+    fn split_cookie(&self) -> Option<WishCookie> {
+        let (before_sum, sum) = self.cookie.strip_suffix(MAGIC)?.split_last_chunk()?;
+        let (before_length, length) = before_sum.split_last_chunk()?;
+        let wish_end = before_length.len();
+        let wish_start = wish_end.checked_sub(u32::from_le_bytes(*length) as usize)?;
+        Some(WishCookie {
+            application: self.cookie.slice(..wish_start),
+            wish: self.cookie.slice(wish_start..wish_end),
+            checksum: u64::from_le_bytes(*sum),
+        })
     }
 
     /// Computes a checksum that binds the requested member list to this configuration. The current members
     /// contribute only their ids, because protocol version 3 does not encode every port.
-    fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
+    fn wish_checksum(&self, number: u32, wish: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
-        checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
+        checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wish].concat())
     }
 }
 

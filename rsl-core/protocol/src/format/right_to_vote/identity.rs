@@ -15,14 +15,14 @@ const MAGIC: &[u8; 8] = b"RSLIDENT";
 /// The versions of the file layout. Layout 1 holds only an [`Identity`], and layout 2 holds a
 /// [`DirectoryRecord`]. Layout 3 adds a [`Past`], and layout 4 adds further fields. Later layouts may add
 /// fields before the checksum.
-const IDENTITY: u16 = 1;
-const RECORD: u16 = 2;
-const PAST: u16 = 3;
-const AFTER_PAST: u16 = 4;
+const LAYOUT_IDENTITY: u16 = 1;
+const LAYOUT_RECORD: u16 = 2;
+const LAYOUT_PAST: u16 = 3;
+const LAYOUT_AFTER_PAST: u16 = 4;
 /// The size of the file in layout 1.
-const SIZE: usize = 215;
+const IDENTITY_SIZE: usize = 215;
 /// The byte range of the directory id in the file.
-const DIRECTORY: std::ops::Range<usize> = 10..26;
+const DIRECTORY_FIELD: std::ops::Range<usize> = 10..26;
 /// The largest size of the file. Earlier releases treat a longer file as damaged.
 pub(super) const MAX_SIZE: usize = 4096;
 /// The maximum numbers of forks and of members that the identity file stores.
@@ -92,11 +92,11 @@ impl Identity {
     /// Encodes an identity file that holds only this identity.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        seal(self.fields(IDENTITY))
+        with_checksum(self.fields(LAYOUT_IDENTITY))
     }
 
     fn fields(&self, layout: u16) -> BytesMut {
-        let mut out = BytesMut::with_capacity(SIZE);
+        let mut out = BytesMut::with_capacity(IDENTITY_SIZE);
         out.put_slice(MAGIC);
         out.put_u16_le(layout);
         out.put_slice(&self.directory.to_bytes());
@@ -106,7 +106,7 @@ impl Identity {
         out.put_slice(&self.ip.octets());
         out.put_u16_le(self.rsl_port);
         out.put_u16_le(self.learn_port);
-        assert_eq!(out.len() + 8, SIZE, "size of an identity");
+        assert_eq!(out.len() + 8, IDENTITY_SIZE, "size of an identity");
         out
     }
 
@@ -115,9 +115,9 @@ impl Identity {
     /// # Errors
     /// If the file is damaged, or holds only a [`Lineage`].
     pub fn decode(bytes: &Bytes) -> Result<Identity, IdentityError> {
-        let fields = unseal(bytes)?;
+        let fields = verified_fields(bytes)?;
         let mut reader = Reader::new(&fields);
-        reader.skip("magic and layout", DIRECTORY.start as u64)?;
+        reader.skip("magic and layout", DIRECTORY_FIELD.start as u64)?;
         let directory = DirectoryId::from_bytes(reader.array("directory id")?);
         Ok(Identity {
             directory: directory.ok_or(IdentityError::NoDirectory)?,
@@ -245,7 +245,7 @@ impl DirectoryRecord {
     /// The bytes of the file.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        if *self == self.identity.into() { self.identity.encode() } else { seal(self.fields()) }
+        if *self == self.identity.into() { self.identity.encode() } else { with_checksum(self.fields()) }
     }
 
     /// Encodes the file without its checksum. It uses the lowest layout from 2 on that holds all values.
@@ -253,11 +253,14 @@ impl DirectoryRecord {
         let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
         let after_past = self.fields_after_past(members);
         let has_past = self.past != Past::default() || !after_past.is_empty();
-        let layout = match (has_past, after_past.is_empty()) {
-            (false, _) => RECORD,
-            (true, true) => PAST,
-            (true, false) => AFTER_PAST,
+        let layout = if !after_past.is_empty() {
+            LAYOUT_AFTER_PAST
+        } else if has_past {
+            LAYOUT_PAST
+        } else {
+            LAYOUT_RECORD
         };
+
         let mut out = self.identity.fields(layout);
         let (first, last) = self.differs.unwrap_or_default();
         let forks = &self.forks[self.forks.len().saturating_sub(MAX_FORKS)..];
@@ -274,6 +277,8 @@ impl DirectoryRecord {
                 out.put_u64_le(number);
             }
         }
+
+        // Bit 0 is `has_non_voting`, and bits 1 and 2 are `differs_in`.
         let flags = u8::from(self.has_non_voting) | (self.differs_in as u8) << 1;
         if flags != 0 || has_past {
             out.put_u8(flags);
@@ -304,20 +309,26 @@ impl DirectoryRecord {
     /// Like [`Identity::decode`].
     pub fn decode(bytes: &Bytes) -> Result<DirectoryRecord, IdentityError> {
         let mut record = DirectoryRecord::from(Identity::decode(bytes)?);
-        if bytes.len() == SIZE {
+        if bytes.len() == IDENTITY_SIZE {
             return Ok(record);
         }
-        let rest = bytes.slice(SIZE - 8..bytes.len() - 8);
-        let mut reader = Reader::new(&rest);
+        let after_identity = bytes.slice(IDENTITY_SIZE - 8..bytes.len() - 8);
+        let mut reader = Reader::new(&after_identity);
         record.generation = reader.u64("generation")?;
-        let differs = (Decree(reader.u64("decree")?), Decree(reader.u64("decree")?));
-        record.differs = Some(differs).filter(|(_, last)| *last > Decree::ZERO);
+        let differs_from = Decree(reader.u64("decree")?);
+        let differs_to = Decree(reader.u64("decree")?);
+        if differs_to > Decree::ZERO {
+            record.differs = Some((differs_from, differs_to));
+        }
+
         let forks = reader.u64("number of forks")?;
         let members = reader.u64("number of members")?;
         for _ in 0..forks {
             let parent = SetId::from_bytes(reader.array("parent")?);
             let decree = Decree(reader.u64("fork")?);
-            record.forks.extend(parent.map(|parent| Fork { parent, decree }));
+            if let Some(parent) = parent {
+                record.forks.push(Fork { parent, decree });
+            }
         }
         for _ in 0..members {
             record.members.push(MemberRecord {
@@ -327,31 +338,43 @@ impl DirectoryRecord {
                 incarnation: reader.u64("incarnation")?,
             });
         }
-        // A file in an earlier layout ends somewhere from here on. Its missing fields get their defaults.
+        record.read_optional_fields(&mut reader)?;
+
+        match record.broken_invariant() {
+            Some(broken) => Err(IdentityError::Invariant(broken)),
+            None => Ok(record),
+        }
+    }
+
+    /// Reads the fields after the members. A file in an earlier layout ends somewhere among them, and its
+    /// missing fields get their defaults.
+    fn read_optional_fields(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let flags = reader.u8("flags").unwrap_or_default();
-        record.has_non_voting = flags & 1 != 0;
-        record.differs_in = match flags >> 1 & 3 {
+        self.has_non_voting = flags & 1 != 0;
+        self.differs_in = match (flags >> 1) & 0b11 {
             1 => Subject::Answers,
             2 => Subject::State,
             _ => Subject::Requests,
         };
         if reader.remaining() > 0 {
-            record.past = Past::read(&mut reader)?;
+            self.past = Past::read(reader)?;
         }
-        for known in &record.members {
-            if let Ok(ballot @ 1..) = reader.u32("ballot") {
-                record.ballots.insert(known.member, ballot);
+
+        for known in &self.members {
+            let ballot = reader.u32("ballot").unwrap_or(0);
+            if ballot > 0 {
+                self.ballots.insert(known.member, ballot);
             }
         }
-        record.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
-        record.is_provisional = match reader.u8("provisional") {
+        self.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
+        self.is_provisional = match reader.u8("provisional") {
             Ok(flag) => flag != 0,
             // A file from an earlier release lacks this flag. Derive it from whether any member was last seen
             // running the legacy library.
-            Err(_) => record.past.has_legacy_member(),
+            Err(_) => self.past.has_legacy_member(),
         };
-        record.checkpoint = reader.u64("checkpoint").unwrap_or(0);
-        record.broken_invariant().map_or(Ok(record), |broken| Err(IdentityError::Invariant(broken)))
+        self.checkpoint = reader.u64("checkpoint").unwrap_or(0);
+        Ok(())
     }
 }
 
@@ -397,11 +420,11 @@ impl Lineage {
     /// The bytes of the file.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let directory = DirectoryId::from_bytes(STAND_IN).expect("it is not zero");
+        let directory = DirectoryId::from_bytes(PLACEHOLDER_DIRECTORY).expect("it is not zero");
         let nobody = Identity::new(directory, MemberId::EMPTY, Ipv4Addr::UNSPECIFIED, 0, 0);
         let mut fields = self.bare_record(nobody).fields();
-        fields[DIRECTORY].fill(0);
-        seal(fields)
+        fields[DIRECTORY_FIELD].fill(0);
+        with_checksum(fields)
     }
 
     /// Decodes a `Lineage` from an identity file in any version of the format. Returns `None` if the set has
@@ -410,34 +433,34 @@ impl Lineage {
     /// # Errors
     /// If the file is damaged.
     pub fn decode(bytes: &Bytes) -> Result<Option<Lineage>, IdentityError> {
-        let mut fields = BytesMut::from(&unseal(bytes)?[..]);
-        fields[DIRECTORY].copy_from_slice(&STAND_IN);
-        Ok(DirectoryRecord::decode(&seal(fields))?.lineage())
+        let mut fields = BytesMut::from(&verified_fields(bytes)?[..]);
+        fields[DIRECTORY_FIELD].copy_from_slice(&PLACEHOLDER_DIRECTORY);
+        Ok(DirectoryRecord::decode(&with_checksum(fields))?.lineage())
     }
 }
 
 /// A placeholder for the directory id. A [`Lineage`] has no directory id, but reuses the encoder and decoder
 /// of `DirectoryRecord`, which need one.
-const STAND_IN: [u8; 16] = [1; 16];
+const PLACEHOLDER_DIRECTORY: [u8; 16] = [1; 16];
 
 fn put_member(member: MemberId, out: &mut BytesMut) {
     put_member_id(member, ProtocolVersion::V6, out).expect("version 6 can encode every id");
 }
 
 /// Appends the checksum.
-fn seal(mut fields: BytesMut) -> Bytes {
+fn with_checksum(mut fields: BytesMut) -> Bytes {
     let sum = checksum(&fields);
     fields.put_u64_le(sum);
     fields.freeze()
 }
 
 /// Verifies the magic and the checksum of an identity file, and returns the contents without the checksum.
-fn unseal(bytes: &Bytes) -> Result<Bytes, IdentityError> {
+fn verified_fields(bytes: &Bytes) -> Result<Bytes, IdentityError> {
     let mut reader = Reader::new(bytes);
     if reader.array::<8>("magic")? != *MAGIC {
         return Err(IdentityError::Magic);
     }
-    reader.skip("fields", SIZE as u64 - 8)?;
+    reader.skip("fields", IDENTITY_SIZE as u64 - 8)?;
     let (fields, sum) = bytes.split_at(bytes.len() - 8);
     let expected = checksum(fields);
     let found = sum.first_chunk::<8>().map_or(0, |sum| u64::from_le_bytes(*sum));

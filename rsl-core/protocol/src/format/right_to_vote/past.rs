@@ -8,6 +8,15 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
+/// The bits of the first byte of an encoded `Past`.
+const HAS_FOUNDED: u8 = 1;
+const HAS_MET_HISTORY: u8 = 1 << 1;
+const HAS_LOST_IDENTITY: u8 = 1 << 2;
+const IS_CLEANED: u8 = 1 << 3;
+const RESUMES_PIPELINING: u8 = 1 << 4;
+const HAS_HIGHEST_BALLOT: u8 = 1 << 5;
+const HAS_RELEASES: u8 = 1 << 6;
+
 /// A member's record of its participation in the set. It is stored separately, because the logs may be lost
 /// or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +78,8 @@ impl Past {
         }
         // Store the member list of configuration 1 even before this member accepts its first log entry,
         // because it may promise a ballot before then.
-        let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
+        let needs_list = has_voted || configuration.number == 1;
+        let has_new_list = works && needs_list && self.list.is_empty();
         if has_new_list {
             self.list = ListHash::entries(&configuration.members);
         }
@@ -105,11 +115,12 @@ impl Past {
     /// The lowest 16 feature bits that `member` has announced. `None` if it was never heard.
     #[must_use]
     pub fn features_of(&self, member: MemberId) -> Option<u64> {
-        let name = Past::release(member, 0);
-        let entries = self.releases.iter().filter(|entry| *entry & !0xFF == name);
-        let mut bytes = entries.map(|entry| u64::from(entry & 0xFF));
-        let lowest = bytes.next()?;
-        Some(lowest | bytes.next().unwrap_or(0) << 8)
+        let member_key = Past::release(member, 0);
+        let entries = self.releases.iter().filter(|entry| *entry & !0xFF == member_key);
+        let mut feature_bytes = entries.map(|entry| u64::from(entry & 0xFF));
+        let low = feature_bytes.next()?;
+        let high = feature_bytes.next().unwrap_or(0);
+        Some(low | (high << 8))
     }
 
     /// Whether some member runs the legacy library, that is, it sent no `Announcement` at the last contact.
@@ -124,16 +135,16 @@ impl Past {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
         let releases = &self.releases[..self.releases.len().min(MAX_MEMBERS)];
-        let flags = [
-            self.founded_at.is_some(),
-            self.has_met_history,
-            self.has_lost_identity,
-            self.is_cleaned,
-            self.resumes_pipelining,
-            self.highest_ballot.is_some(),
-            !releases.is_empty(),
-        ];
-        out.put_u8(flags.iter().rev().fold(0, |all, flag| all << 1 | u8::from(*flag)));
+        let bit = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+        let flags = bit(HAS_FOUNDED, self.founded_at.is_some())
+            | bit(HAS_MET_HISTORY, self.has_met_history)
+            | bit(HAS_LOST_IDENTITY, self.has_lost_identity)
+            | bit(IS_CLEANED, self.is_cleaned)
+            | bit(RESUMES_PIPELINING, self.resumes_pipelining)
+            | bit(HAS_HIGHEST_BALLOT, self.highest_ballot.is_some())
+            | bit(HAS_RELEASES, !releases.is_empty());
+
+        out.put_u8(flags);
         out.put_u32_le(self.voted_in);
         out.put_u64_le(decree.0);
         out.put_u32_le(ballot);
@@ -141,16 +152,18 @@ impl Past {
         for entry in list.iter() {
             out.put_u64_le(*entry);
         }
+
         // A long member list leaves too little room for all history hashes. In that case, keep the first hash
         // and the newest ones. The 21 bytes are for the number of hashes (8), the ballot (4), the number of
         // releases (1) and the file's checksum (8).
-        let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
-        let excess = self.history.len().saturating_sub(room);
+        let max_hashes = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
+        let excess = self.history.len().saturating_sub(max_hashes);
         out.put_u64_le((self.history.len() - excess) as u64);
         for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {
             out.put_u64_le(decree.0);
             out.put_u64_le(*hash);
         }
+
         if let Some(ballot) = self.highest_ballot {
             out.put_u32_le(ballot);
         }
@@ -165,26 +178,34 @@ impl Past {
     pub(super) fn read(from: &mut Reader<'_>) -> Result<Past, DecodeError> {
         let flags = from.u8("flags")?;
         let voted_in = from.u32("configuration")?;
-        let founded_at = (Decree(from.u64("decree")?), from.u32("ballot")?);
-        let list =
-            (0..from.u64("length of the list")?).map(|_| from.u64("member")).collect::<Result<_, _>>()?;
-        let history = (0..from.u64("number of hashes")?)
-            .map(|_| Ok((Decree(from.u64("decree")?), from.u64("hash")?)))
-            .collect::<Result<_, DecodeError>>()?;
-        Ok(Past {
+        let founded_decree = Decree(from.u64("decree")?);
+        let founded_ballot = from.u32("ballot")?;
+        let has = |flag: u8| flags & flag != 0;
+        let mut past = Past {
             voted_in,
-            list,
-            founded_at: (flags & 1 != 0).then_some(founded_at),
-            has_met_history: flags & 2 != 0,
-            has_lost_identity: flags & 4 != 0,
-            is_cleaned: flags & 8 != 0,
-            resumes_pipelining: flags & 16 != 0,
-            highest_ballot: (flags & 32 != 0).then(|| from.u32("highest ballot")).transpose()?,
-            releases: (0..if flags & 64 == 0 { 0 } else { from.u8("releases")? })
-                .map(|_| from.u32("release"))
-                .collect::<Result<_, _>>()?,
-            history,
-        })
+            founded_at: has(HAS_FOUNDED).then_some((founded_decree, founded_ballot)),
+            has_met_history: has(HAS_MET_HISTORY),
+            has_lost_identity: has(HAS_LOST_IDENTITY),
+            is_cleaned: has(IS_CLEANED),
+            resumes_pipelining: has(RESUMES_PIPELINING),
+            ..Past::default()
+        };
+
+        for _ in 0..from.u64("length of the list")? {
+            past.list.push(from.u64("member")?);
+        }
+        for _ in 0..from.u64("number of hashes")? {
+            past.history.push((Decree(from.u64("decree")?), from.u64("hash")?));
+        }
+        if has(HAS_HIGHEST_BALLOT) {
+            past.highest_ballot = Some(from.u32("highest ballot")?);
+        }
+        if has(HAS_RELEASES) {
+            for _ in 0..from.u8("releases")? {
+                past.releases.push(from.u32("release")?);
+            }
+        }
+        Ok(past)
     }
 }
 
@@ -202,14 +223,14 @@ impl DirectoryRecord {
         let past = &mut self.past;
         let members = &configuration.members;
         // These fields say nothing about the member's part in the old set, so they carry over.
-        let kept = Past {
+        let carried_over = Past {
             resumes_pipelining: past.resumes_pipelining,
             highest_ballot: past.highest_ballot,
             is_cleaned: past.is_cleaned,
             releases: past.releases.clone(),
             ..Past::default()
         };
-        let is_prepared = if *past == kept {
+        let is_prepared = if *past == carried_over {
             // No participation is recorded. The directory is prepared if it is unused and its log ends at the
             // checkpoint, or if it remembers a member that the checkpoint does not list.
             let is_unused =
@@ -221,7 +242,7 @@ impl DirectoryRecord {
             has_list && past.list != ListHash::entries(members)
         };
         if is_prepared {
-            *past = Past { history: std::mem::take(&mut past.history), ..kept };
+            *past = Past { history: std::mem::take(&mut past.history), ..carried_over };
             past.found(newest);
         }
         is_prepared

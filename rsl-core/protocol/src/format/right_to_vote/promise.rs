@@ -66,12 +66,14 @@ impl Promise {
     pub fn merge(self, other: Promise) -> Promise {
         // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest
         // ballot separately. An `all_lost` value is not the position of a vote, and overrides any position.
-        let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
-            (Some(_), None) => a,
-            (None, Some(_)) => b,
-            _ => Position::new(a.decree.max(b.decree), a.ballot.max(b.ballot)),
+        let relearn = match (self.relearn, other.relearn) {
+            (Some(a), Some(b)) => Some(match (Promise::lost_in(a), Promise::lost_in(b)) {
+                (Some(_), None) => a,
+                (None, Some(_)) => b,
+                _ => Position::new(a.decree.max(b.decree), a.ballot.max(b.ballot)),
+            }),
+            (a, b) => a.or(b),
         };
-        let relearn = self.relearn.into_iter().chain(other.relearn).reduce(both);
         Promise { promised: self.promised.max(other.promised), relearn }
     }
 
@@ -105,7 +107,7 @@ impl Promise {
             return Err(PromiseError::Magic);
         }
         let promised = reader.ballot(ProtocolVersion::V6)?;
-        let flag = reader.u8("flag")? != 0;
+        let has_relearn = reader.u8("flag")? != 0;
         let decree = Decree(reader.u64("decree")?);
         let position = Position::new(decree, reader.ballot(ProtocolVersion::V6)?);
         let expected = checksum(&bytes[..reader.offset()]);
@@ -113,6 +115,6 @@ impl Promise {
         if expected != found {
             return Err(DecodeError::BadChecksum { expected, found }.into());
         }
-        Ok(Promise { promised, relearn: flag.then_some(position) })
+        Ok(Promise { promised, relearn: has_relearn.then_some(position) })
     }
 }

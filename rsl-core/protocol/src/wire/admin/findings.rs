@@ -52,7 +52,9 @@ impl Findings {
             flag.put(out);
         }
         put_text(&self.release, out);
-        if let Some(report) = self.service.as_ref().filter(|report| report.state.is_some()) {
+        if let Some(report) = &self.service
+            && report.state.is_some()
+        {
             report.state.put(out);
             report.checked.put(out);
             report.failed_digest.put(out);
